@@ -9,7 +9,7 @@ export interface components {
       Bytes?: number | null
       /** The CID. */
       Hash?: string | null
-      /** Permissions, as octal digits behind a 0. */
+      /** Permissions in octal, with a leading 0. */
       Mode?: string | null
       /** Modification time in seconds since 1970. */
       Mtime?: number | null
@@ -34,11 +34,16 @@ export interface components {
     AlertReply: {
       /** The problem and its remedy */
       message: string
-      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader` */
+      /**
+       * The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`,
+       *     `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
+       *     `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
+       *     `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader`
+       */
       name: string
-      /** Peer ID of the member that has it; null when it is the cluster's */
+      /** Peer ID of the affected member; null if the alert concerns the whole cluster */
       peer: string | null
-      /** Since when the leader knows it, in milliseconds since 1970 */
+      /** When the leader first noticed the problem, in milliseconds since 1970 */
       since_ms: number
     }
     /** The open alerts of the cluster. */
@@ -49,23 +54,23 @@ export interface components {
     /** A token without its secret. */
     ApiToken: {
       /**
-       * Whether every member of the cluster accepts it
+       * Whether every member of the cluster accepts the token
        * @default false
        */
       cluster: boolean
-      /** When it was created, in milliseconds since 1970 */
+      /** Creation time, in milliseconds since 1970 */
       created_ms: number
-      /** Whether it has expired */
+      /** Whether the token has expired */
       expired: boolean
-      /** When it expires, in milliseconds since 1970; null for never */
+      /** Expiry time, in milliseconds since 1970; null for never */
       expires_ms: number | null
-      /** Most bytes of those pins; null for no limit */
+      /** Maximum total size of those pins in bytes; null for no limit */
       max_bytes: number | null
-      /** Most pins by the Pinning Service API; null for no limit */
+      /** Maximum number of pins through the Pinning Service API; null for no limit */
       max_pins: number | null
-      /** Its name */
+      /** The token's name */
       name: string
-      /** Most requests a second; null for the setting `api.rate_limit` */
+      /** Maximum requests per second; null for the setting `api.rate_limit` */
       rate_limit: number | null
       /** `read`, `write`, `tasks`, `pinning` or `admin` */
       scopes: string[]
@@ -86,7 +91,7 @@ export interface components {
     }
     /** The result of a backend's check. */
     Backend: {
-      /** What was found */
+      /** Details of the result */
       detail: string
       /** `storage`, `ipfs`, `dht`, `cluster`, `api`, or the URL of a gateway or router */
       name: string
@@ -103,24 +108,24 @@ export interface components {
     /** The result of checking all backends. */
     BackendsReply: {
       backends: components['schemas']['Backend'][]
-      /** Whether none has failed */
+      /** Whether no backend has failed */
       healthy: boolean
     }
     /** A block that is missing or damaged. */
     BadNode: {
-      /** Its CID. */
+      /** The block's CID. */
       Cid: string
       /** The problem. */
       Err: string
     }
-    /** The reply to it. */
+    /** The result of a ban or unban. */
     BanReply: {
-      /** Whether it is banned now. */
+      /** Whether the peer is now banned. */
       banned: boolean
       /** The peer's ID. */
       id: string
     }
-    /** Bytes since the start, and bytes a second. */
+    /** Total bytes since the start, and bytes per second. */
     BandwidthLine: {
       RateIn: number
       RateOut: number
@@ -130,26 +135,26 @@ export interface components {
     /** A task of a batch. */
     BatchEntry: {
       /**
-       * Peer ID of the master that signed the receipt of its acceptance
+       * Peer ID of the master that signed the acceptance receipt
        * @default null
        */
       accepted_by: string | null
       /**
-       * Raft log index at which it was accepted
+       * Raft log index at which the task was accepted
        * @default null
        */
       accepted_index: number | null
       /**
-       * How often it was assigned to a worker
+       * How many times the task was assigned to a worker
        * @default null
        */
       attempts: number | null
       /**
-       * Why it failed
+       * Why the task failed
        * @default null
        */
       error: string | null
-      /** The kind of its `error`, such as `denied` or `busy`; null if it was accepted */
+      /** The kind of `error`, such as `denied` or `busy`; null if the task was accepted */
       error_kind: string | null
       /**
        * Fencing token of the last attempt, `EPOCH.INDEX`; that of a later attempt is greater
@@ -172,16 +177,19 @@ export interface components {
        */
       kind: string | null
       /**
-       * Peer ID of the master that signed the receipt of its outcome
+       * Peer ID of the master that signed the outcome receipt
        * @default null
        */
       outcome_by: string | null
       /**
-       * Raft log index of its outcome
+       * Raft log index of the task's outcome
        * @default null
        */
       outcome_index: number | null
-      /** Its latest receipt, which can be verified without the rest of the batch, as CBOR in base64; only on request */
+      /**
+       * The task's latest receipt, which can be verified without the rest of the batch, as CBOR in
+       *     base64; only on request
+       */
       receipt: string | null
       /**
        * CID of the result
@@ -194,16 +202,19 @@ export interface components {
        */
       state: string
       /**
-       * Peer ID of the worker that runs it or ran it last
+       * Peer ID of the task's current or last worker
        * @default null
        */
       worker: string | null
     }
-    /** What became of the tasks of a batch. */
+    /** The result of submitting a batch. */
     BatchReply: {
       /** How many tasks were accepted */
       accepted: number
-      /** The tasks in the given order; the `state` of the others is `refused`, or `unknown` if no master has answered */
+      /**
+       * The tasks in the given order. One that was not accepted has the `state` `refused`, or
+       *     `unknown` if no master has answered
+       */
       tasks: components['schemas']['BatchEntry'][]
     }
     /** The results of a run. */
@@ -214,18 +225,18 @@ export interface components {
       /** Concurrent operations */
       workers: number
     }
-    /** `block/put` and `block/stat`. */
+    /** The reply of `block/put` and `block/stat`. */
     BlockReply: {
       /** The CID. */
       Key: string
-      /** Its size in bytes. */
+      /** The block's size in bytes. */
       Size: number
     }
     /** The blocks that were moved or removed. */
     BlockTotal: {
-      /** Their number */
+      /** Number of blocks */
       blocks: number
-      /** Their bytes */
+      /** Total size of the blocks in bytes */
       bytes: number
     }
     /** Addresses of bootstrap peers. */
@@ -242,33 +253,33 @@ export interface components {
     }
     /** A source of blocks. */
     CacheTier: {
-      /** Blocks in it */
+      /** Blocks stored in this source */
       blocks: number
-      /** Their bytes */
+      /** Total size of the stored blocks in bytes */
       bytes: number
-      /** Its limit in bytes; null for none */
+      /** Capacity in bytes; null for no limit */
       capacity: number | null
-      /** Blocks read from it */
+      /** Blocks read from this source */
       hits: number
       /** `memory`, `disk` (the repo), `cache` (the disk cache), `s3` or `network` */
       tier: string
     }
     /** A change of the cluster's settings. */
     ChangeReply: {
-      /** Node ID of the master that made it */
+      /** Node ID of the master that made the change */
       node: string
-      /** Revision that it made */
+      /** Revision that the change created */
       revision: number
-      /** Settings that it changed */
+      /** The changed settings */
       settings: components['schemas']['ChangedSetting'][]
-      /** When, in milliseconds since 1970 */
+      /** Time of the change, in milliseconds since 1970 */
       time_ms: number
     }
     /** A member after a change. */
     ChangedMember: {
-      /** Its node ID in the cluster; null for a removed leecher */
+      /** The member's node ID in the cluster; null for a removed leecher */
       node: string | null
-      /** Its peer ID */
+      /** The member's peer ID */
       peer: string
       /** `master`, `worker` or `leecher` */
       role: string
@@ -286,7 +297,7 @@ export interface components {
       after: number | null
       /** Value before; null for the default */
       before: number | null
-      /** Its name */
+      /** The setting's name */
       key: string
     }
     /** A line of `cid/format` and `cid/base32`. */
@@ -297,7 +308,7 @@ export interface components {
        */
       CidStr: string
       /**
-       * Why it cannot be converted.
+       * Why the CID cannot be converted.
        * @default
        */
       ErrorMsg: string
@@ -307,7 +318,7 @@ export interface components {
        */
       Formatted: string
     }
-    /** `cid/inspect`; its keys begin in lower case, as in Kubo. */
+    /** The reply of `cid/inspect`; its keys begin in lower case, as in Kubo. */
     CidInspected: {
       /**
        * The CID as it was given.
@@ -321,7 +332,7 @@ export interface components {
        * @default
        */
       cidV1: string
-      /** Why it is not a valid CID. */
+      /** Why the input is not a valid CID. */
       errorMsg?: string
       /**
        * The multibase.
@@ -366,78 +377,90 @@ export interface components {
       Cid: components['schemas']['CidLink']
     }
     ClusterGcReply: {
-      /** Those that have not */
+      /** The members on which garbage collection failed */
       failed: components['schemas']['UncollectedMember'][]
       /** The masters and workers that have collected garbage */
       members: components['schemas']['CollectedMember'][]
     }
     ClusterHold: {
-      /** The number of copies that it asks for, if it has one of its own */
+      /** The number of copies that the hold requests, if it sets one */
       copies: number | null
-      /** When it expires, in milliseconds since 1970 */
+      /** When the hold expires, in milliseconds since 1970 */
       expires_ms: number | null
-      /** The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree` */
+      /**
+       * The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`,
+       *     `task_result` or `files_tree`
+       */
       kind: string
-      /** Its name */
+      /** The hold's name */
       name: string | null
-      /** Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name */
+      /**
+       * The owner's name: the value of `--owner`, a token, a dataset or model, a job or a task; for
+       *     a node's own pin, the pin's name
+       */
       owner: string | null
-      /** The root that replaces it; the hold ends when that is copied */
+      /** The root that replaces this one; the hold ends when that is copied */
       replaced_by: string | null
     }
     /** A pin in a list. */
     ClusterPin: {
       /** CID that is pinned */
       cid: string
-      /** Its complete copies */
+      /** Number of complete copies */
       complete: number | null
-      /** When it was made, in milliseconds since 1970 */
+      /** Creation time, in milliseconds since 1970 */
       created_ms: number | null
-      /** When it expires */
+      /** Expiry time, in milliseconds since 1970 */
       expires_ms: number | null
-      /** The `/ipns/` path that it follows */
+      /** The `/ipns/` path that the pin follows */
       follows: string | null
-      /** Its labels */
+      /** The pin's labels */
       labels: {
         [key: string]: string
       }
-      /** Its name */
+      /** The pin's name */
       name: string | null
-      /** The job, token or other owner that has it, if no user does */
+      /** The job, token or other owner of the pin; null for a user's pin */
       owner: string | null
-      /** The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first */
+      /**
+       * The root before an update: it stays until this one is copied, and is pinned again if this
+       *     pin is removed first
+       */
       replaces: string | null
       /** `pinned`, `under-replicated` or `unavailable` */
       state: string | null
-      /** The number of copies that the cluster keeps of it */
+      /** Target number of copies */
       target: number | null
     }
     /** The pin of a user or of an owner. */
     ClusterPinEntry: {
       /** CID that is pinned */
       cid: string
-      /** When it was made, in milliseconds since 1970 */
+      /** Creation time, in milliseconds since 1970 */
       created_ms: number | null
-      /** When it expires */
+      /** Expiry time, in milliseconds since 1970 */
       expires_ms: number | null
-      /** The `/ipns/` path that it follows */
+      /** The `/ipns/` path that the pin follows */
       follows: string | null
-      /** Its labels */
+      /** The pin's labels */
       labels: {
         [key: string]: string
       }
-      /** Its name */
+      /** The pin's name */
       name: string | null
-      /** The job, token or other owner that has it, if no user does */
+      /** The job, token or other owner of the pin; null for a user's pin */
       owner: string | null
-      /** The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first */
+      /**
+       * The root before an update: it stays until this one is copied, and is pinned again if this
+       *     pin is removed first
+       */
       replaces: string | null
     }
     /** Pins of the cluster. */
     ClusterPinPage: {
       /** The roots. */
       cids: string[]
-      /** For the next page; none at the end. */
+      /** The cursor of the next page; null on the last. */
       next: string | null
       /** Effects of a change that the caller may not expect. */
       notes?: string[]
@@ -448,7 +471,7 @@ export interface components {
     ClusterPinsReply: {
       /** The roots. */
       cids: string[]
-      /** For the next page; none at the end. */
+      /** The cursor of the next page; null on the last. */
       next: string | null
       /** Effects of a change that the caller may not expect. */
       notes?: string[]
@@ -460,39 +483,39 @@ export interface components {
     }
     /** An item of `cid/bases`, `cid/codecs` and `cid/hashes`. */
     CodeAndName: {
-      /** Its number. */
+      /** The code of the base, codec or hash function. */
       Code: number
-      /** Its name. */
+      /** The name of the base, codec or hash function. */
       Name: string
     }
     CollectedMember: {
-      /** Bytes by which its block files have shrunk */
+      /** Bytes by which the member's block files have shrunk */
       freed_bytes: number
       /** Peer ID of the member */
       peer: string
       /** Number of blocks that were removed */
       removed_blocks: number
-      /** Bytes that its block files take now */
+      /** Current size of the member's block files in bytes */
       used_bytes: number
     }
-    /** What runs in the process. */
+    /** The threads and tasks of the process. */
     Concurrency: {
       /** Requests whose response has not ended */
       active_requests: number
       /** Acceptors of the API */
       api_workers: number
-      /** Asynchronous tasks on them */
+      /** Asynchronous tasks on those threads */
       runtime_tasks: number
       /** Threads that all services share */
       runtime_threads: number
     }
     ConfigField: {
       Key: string
-      /** What a change has done; not in Kubo. */
+      /** The effects of a change; not in Kubo. */
       Notes?: string[]
       Value: unknown
     }
-    /** Where a CID can be had. */
+    /** The sources of a CID. */
     ContentRoute: {
       /** The CID */
       cid: string
@@ -500,16 +523,16 @@ export interface components {
       complete: boolean
       /** Whether its block is stored here */
       local: boolean
-      /** The best first */
+      /** The sources, best first */
       sources: components['schemas']['Source'][]
     }
     /** A member's copy of a pin. */
     CopyReply: {
-      /** The S3 buckets on which a complete copy depends; null if the member was not asked or did not tell */
+      /** The S3 buckets on which a complete copy depends; null if the member has not reported them */
       buckets: string[] | null
       /** Peer ID of the member */
       peer: string
-      /** Why it is not pinned there, as far as known; or until when it stays */
+      /** Why the copy is incomplete, if known; or until when it is kept */
       reason: string | null
       /** `pinned`, `queued`, `copying`, `failed` or `away` */
       state: string
@@ -518,15 +541,21 @@ export interface components {
     }
     /** A setting of a daemon. */
     DaemonSetting: {
-      /** Its description */
+      /** The setting's description */
       about: string
-      /** Its name */
+      /** The setting's name */
       key: string
-      /** `default`, a file and line, an environment variable, an option or a revision of the cluster's settings */
+      /**
+       * `default`, a file and line, an environment variable, an option or a revision of the
+       *     cluster's settings
+       */
       origin: string
-      /** Unit of its value in `cluster/config`: `bytes`, `ms`, `flag` or `number`; null if a cluster cannot set it */
+      /**
+       * Unit of its value in `cluster/config`: `bytes`, `ms`, `flag` or `number`; null if a cluster
+       *     cannot set it
+       */
       unit: string | null
-      /** Its value, as `config get` prints it */
+      /** The setting's value, as `config get` prints it */
       value: string
     }
     /** The settings of a daemon. */
@@ -539,7 +568,7 @@ export interface components {
     DaemonStatus: {
       /** The agent version. */
       agent_version: string
-      /** Their bytes */
+      /** Total size of the stored blocks in bytes */
       block_bytes: number
       /** Stored blocks */
       blocks: number
@@ -562,22 +591,22 @@ export interface components {
     /** The size of a DAG. */
     DagStatReply: {
       /**
-       * CID of its root.
+       * CID of the DAG's root.
        * @default
        */
       Cid: string
-      /** Number of its blocks. */
+      /** Number of blocks in the DAG. */
       NumBlocks?: number
-      /** Bytes of its blocks. */
+      /** Total size of the DAG's blocks in bytes. */
       Size?: number
     }
     /** A pack whose blocks count as absent. */
     DamagedPack: {
-      /** The blocks that this node has nowhere else */
+      /** The number of its blocks that this node has nowhere else */
       blocks: number
-      /** The URL of its object */
+      /** The URL of the pack's object */
       object: string
-      /** What is wrong with it */
+      /** Why the pack counts as damaged */
       reason: string
       /** The tier's name */
       tier: string
@@ -593,7 +622,7 @@ export interface components {
       AgentVersion: string
       Connected: boolean
       ID: string
-      /** When it has last answered. */
+      /** When the server last responded. */
       LastQueriedAt: string
     }
     /** The result of `doctor`. */
@@ -620,7 +649,7 @@ export interface components {
       name?: string
       /** Bytes of a file, a chunk or a target */
       size: number
-      /** Where a symbolic link leads */
+      /** Target of a symbolic link */
       target?: string
       type: components['schemas']['EntryType']
     }
@@ -629,7 +658,10 @@ export interface components {
     ErrorBody: {
       /** Kubo's error code: 0 for a failure, 1 for a client error. */
       Code: number
-      /** `not_found`, `invalid`, `denied`, `conflict`, `busy`, `timeout`, `offline`, `corrupt` or `bug`; not in Kubo. */
+      /**
+       * `not_found`, `invalid`, `denied`, `conflict`, `busy`, `timeout`, `offline`, `corrupt` or
+       *     `bug`; not in Kubo.
+       */
       Kind?: string | null
       /** The message. */
       Message: string
@@ -638,22 +670,22 @@ export interface components {
     }
     /** Something that happened on a node or in its cluster. */
     Event: {
-      /** The facts by name, which depend on the type */
+      /** The event's details, whose fields depend on its type */
       data: components['schemas']['EventData']
       /** Position in this node's events, after which a reader can resume */
       id: number
-      /** The facts in a line of text */
+      /** A one-line summary of the event */
       message: string
-      /** When this node learned of it, as `2026-12-31T10:00:00.000Z` */
+      /** When this node learned of the event, such as `2026-12-31T10:00:00.000Z` */
       time: string
-      /** What happened, such as `pin.added`; `missed` stands for events that were lost */
+      /** The event's type, such as `pin.added`; `missed` replaces events that were lost */
       type: string
     }
-    /** The facts of an event; those that its type does not have are left out. */
+    /** The details of an event. Fields that do not apply to its type are omitted. */
     EventData: {
       /** The root of a pin, or the result of a task or a job */
       cid?: string | null
-      /** How many were missed, if that is known */
+      /** How many events were missed, if known */
       count?: number | null
       /** Why a task or its attempt failed */
       error?: string | null
@@ -677,31 +709,31 @@ export interface components {
       topic?: components['schemas']['EventTopic'] | null
     }
     /**
-     * What a reader can choose.
+     * A category of events that a reader can subscribe to.
      * @enum {string}
      */
     EventTopic: 'peers' | 'members' | 'pins' | 'tasks' | 'alerts' | 'jobs'
-    /** Why a task runs where it does, or why nowhere. */
+    /** Why a task runs on its worker, or why it is not running. */
     ExplainReply: {
       /**
-       * Its failed attempts, the oldest first
+       * The failed attempts, oldest first
        * @default []
        */
       failures: components['schemas']['FailureReply'][]
       /** Task ID */
       id: string
-      /** For a pending task, all members, with what speaks for and against each */
+      /** For a pending task: all members, and whether each can take it */
       members: components['schemas']['FitReply'][]
-      /** Why it runs where it does, or why nowhere */
+      /** Why the task runs on its worker, or why it is not running */
       reason: string
-      /** Its state, as in `task status` */
+      /** The task's state, as in `task status` */
       state: string
     }
     /** A task of a job that did not complete. */
     FailedTask: {
-      /** Names of its entries */
+      /** Names of the task's entries */
       entries: string[]
-      /** Why it failed */
+      /** Why the task failed */
       error: string
       /** Task ID; null if it was not accepted */
       id: string | null
@@ -714,13 +746,13 @@ export interface components {
     }
     /** An attempt that failed. */
     FailureReply: {
-      /** When it was assigned, in milliseconds since 1970 */
+      /** When the attempt was assigned, in milliseconds since 1970 */
       assigned_ms: number
-      /** When it ended */
+      /** When the attempt ended, in milliseconds since 1970 */
       ended_ms: number
-      /** Why it failed */
+      /** Why the attempt failed */
       error: string
-      /** Peer ID of the member that ran it */
+      /** Peer ID of the member that ran the attempt */
       worker: string
     }
     /** Damage in the repo. */
@@ -736,7 +768,7 @@ export interface components {
        */
       file: string
       /**
-       * Whether it was repaired, or removed where that was asked for
+       * Whether the damage was repaired, or removed if that was requested
        * @default false
        */
       mended: boolean
@@ -753,25 +785,28 @@ export interface components {
     }
     /** One finding. */
     Finding: {
-      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster`, `privacy` or `handler` */
+      /**
+       * `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`,
+       *     `cluster`, `privacy` or `handler`
+       */
       about: string
       /** The remedy; null when none is needed */
       advice: string | null
       /** The result of the check */
       found: string
-      /** Whether it is as it should be */
+      /** Whether the check passed */
       ok: boolean
     }
     /** Whether a member can take a task. */
     FitReply: {
-      /** Whether it can take the task, or why not */
+      /** Whether the member can take the task, or why not */
       note: string
       /** Peer ID of the member */
       peer: string
       /** `master` or `worker` */
       role: string
     }
-    /** `files/flush`. */
+    /** The reply of `files/flush`. */
     FlushReply: {
       /** CID of the file or directory at the path. */
       Cid: string
@@ -787,14 +822,14 @@ export interface components {
       Key: components['schemas']['CidLink'] | null
     }
     HeldRoot: {
-      /** The members that have it or are to have it; with `parts`, those of the weakest part */
+      /** The current and assigned holders; with `parts`, those of the least replicated part */
       copies: components['schemas']['CopyReply'][]
-      /** Its holds */
+      /** The holds on this root */
       holds: components['schemas']['ClusterHold'][]
       /** The held root that contains the CID; null if the CID itself is held */
       inside: string | null
       /**
-       * That risk in words, and the members that did not tell their buckets
+       * Descriptions of that risk, and the members that did not report their buckets
        * @default []
        */
       notes: string[]
@@ -813,15 +848,15 @@ export interface components {
       /** The changes, the latest first */
       changes: components['schemas']['ChangeReply'][]
     }
-    /** `id`. */
+    /** The reply of `id`. */
     IdReply: {
-      /** The addresses on which it listens, with `/p2p/…`. */
+      /** The peer's listen addresses, with `/p2p/…`. */
       Addresses: string[]
-      /** Its agent version. */
+      /** The peer's agent version. */
       AgentVersion: string
       /** The peer id. */
       ID: string
-      /** The protocols that it supports. */
+      /** The protocols that the peer supports. */
       Protocols: string[]
       /** The public key as protobuf in base64; empty when unknown. */
       PublicKey: string
@@ -850,7 +885,7 @@ export interface components {
       blocks: number
       /** Links to blocks that were already stored. */
       blocks_here: number
-      /** Their bytes. */
+      /** Total size of the stored blocks. */
       bytes: number
       /** Blocks of that tree that the source does not have. */
       files_missing: number
@@ -867,14 +902,14 @@ export interface components {
     }
     /** A root of an archive. */
     ImportRoot: {
-      /** Its CID. */
+      /** The root's CID. */
       Cid: components['schemas']['CidLink']
-      /** Why it is not pinned; empty when it is. */
+      /** Why the root could not be pinned; empty on success. */
       PinErrorMsg: string
     }
     /** The totals of the imported archives. */
     ImportStats: {
-      /** Their bytes. */
+      /** Total size of the blocks in bytes. */
       BlockBytesCount: number
       /** Number of blocks, repeated ones counted each time. */
       BlockCount: number
@@ -883,7 +918,10 @@ export interface components {
     ImportTerms: {
       chunker: string
       cid_version: number
-      /** Whether that counts a directory's block, or only its names and CIDs; null if the size does not count */
+      /**
+       * Whether the threshold counts a directory's whole block, or only its names and CIDs; null if
+       *     the size is ignored
+       */
       hamt_counts_block: boolean | null
       hamt_fanout: number
       hamt_threshold_bytes: number
@@ -898,9 +936,9 @@ export interface components {
       raw_leaves: boolean
       trickle: boolean
     }
-    /** Content of which blocks are missing. */
+    /** Content with missing blocks. */
     Incomplete: {
-      /** Its root */
+      /** The root CID */
       cid: string
       /** Whether more paths lack blocks */
       has_more: boolean
@@ -965,7 +1003,7 @@ export interface components {
       SignatureType: string
       Validation: components['schemas']['Validation'] | null
     }
-    /** The backends that have something to work with, in the form that monitors of IPFS nodes read. */
+    /** The backends that are in use, in the format that monitors of IPFS nodes read. */
     IpfsHealth: {
       details: components['schemas']['Backend'][]
       nodes: components['schemas']['BackendCounts']
@@ -989,15 +1027,15 @@ export interface components {
     }
     /** Lines that a task of a job has printed. */
     JobLog: {
-      /** Name of its first entry */
+      /** Name of the task's first entry */
       first: string
-      /** Name of its stage */
+      /** Name of the task's stage */
       stage: string
       /** Task ID */
       task: string
-      /** The lines; remarks of the node, such as the task's error, are in square brackets */
+      /** Log lines; messages from the node, such as the task's error, are in square brackets */
       text: string
-      /** Peer ID of the member that runs or ran it */
+      /** Peer ID of the member that runs or ran the task */
       worker: string | null
     }
     /** The outcome of a job. */
@@ -1009,11 +1047,11 @@ export interface components {
       /** The tasks that did not complete */
       failed: components['schemas']['FailedTask'][]
       /**
-       * What may be unexpected about the results
+       * Warnings about the results
        * @default []
        */
       notes: string[]
-      /** The version that it has pushed, as `dataset:NAME@3` */
+      /** The pushed version, such as `dataset:NAME@3` */
       pushed: string | null
       /**
        * Number of entries whose results were reused
@@ -1021,31 +1059,31 @@ export interface components {
        */
       reused: number
       /**
-       * Its stages
+       * Stages of the job
        * @default []
        */
       stages: components['schemas']['JobStage'][]
       /** Number of tasks */
       tasks: number
     }
-    /** How far the current stage is. */
+    /** The progress of a job's current stage. */
     JobProgress: {
-      /** Those that have ended. */
+      /** The number of tasks that have ended. */
       ended: number
-      /** CID of its input; after the first stage, the results of the one before. */
+      /** CID of the stage's input; after the first stage, the results of the previous one. */
       over: string
-      /** Estimated seconds until its end; `None` before a task has ended. */
+      /** Estimated seconds until the stage ends; `None` before a task has ended. */
       seconds_left: number | null
-      /** Its number, from 1. */
+      /** The number of the stage, from 1. */
       stage: number
-      /** Its tasks. */
+      /** The number of tasks in the stage. */
       tasks: number
-      /** Why one of its tasks waits, if none has ended for some seconds. */
+      /** Why a task is waiting, if none has ended for some seconds. */
       waiting: string | null
     }
-    /** How far a stage of a job is. */
+    /** The progress of a stage of a job. */
     JobStage: {
-      /** CID of its results, once it has ended */
+      /** CID of the results, once the stage has ended */
       cid: string | null
       /** Tasks that completed without an output */
       empty: number
@@ -1055,92 +1093,101 @@ export interface components {
       entries: number
       /** Tasks that have failed */
       failed: number
-      /** Its kind of task */
+      /** Task kind */
       kind: string
-      /** Outputs that were merged with an equal one of the same name */
+      /** Outputs that were merged with an identical output of the same name */
       merged: number
       /** Name of the stage */
       name: string
-      /** CID of its input, once it runs */
+      /** CID of the input, once the stage has started */
       over: string | null
       /** Entries whose results were reused */
       reused: number
-      /** Estimated seconds until its end */
+      /** Estimated seconds until the stage ends */
       seconds_left: number | null
       /** `pending`, `running`, `completed`, `failed` or `cancelled` */
       state: components['schemas']['JobState']
       /** Number of tasks, reused ones included */
       tasks: number
-      /** Why one of its tasks waits, if none has ended for some seconds */
+      /** Why a task is waiting, if no task has ended for several seconds */
       waiting: string | null
     }
     /**
-     * The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace it, `retried` when one does.
+     * The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace
+     *     it, `retried` when one does.
      * @enum {string}
      */
     JobState: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled' | 'split' | 'retried'
     /** A detached job. */
     JobStatus: {
-      /** Peer ID of the node that submitted it */
+      /** Peer ID of the node that submitted the job */
       author: string
-      /** CID of the folder with the results; of a failed job, those so far */
+      /** CID of the folder with the results, which are partial if the job failed */
       cid: string | null
-      /** When it was submitted, in milliseconds since 1970 */
+      /** Submission time, in milliseconds since 1970 */
       created_ms: number
       /** Tasks that have ended */
       ended: number
-      /** When it ended, in milliseconds since 1970 */
+      /** End time, in milliseconds since 1970 */
       ended_ms: number | null
-      /** Number of entries of the stages that have begun */
+      /** Number of entries in the stages that have started */
       entries: number
-      /** Why it failed */
+      /** Why the job failed */
       error: string | null
-      /** When it is removed with its input and results, in milliseconds since 1970; null until it ends, or if it never is */
+      /**
+       * When the job is removed with its input and results, in milliseconds since 1970; null until
+       *     it ends, or if it never expires
+       */
       expires_ms: number | null
-      /** The first of the tasks that did not complete */
+      /** The first few tasks that did not complete */
       failed: components['schemas']['FailedTask'][]
       /** Job ID */
       id: string
-      /** Its name */
+      /** Name of the job */
       name: string
-      /** What may be unexpected about the results */
+      /** Warnings about the results */
       notes: string[]
-      /** CID of its input */
+      /** CID of the input */
       over: string
-      /** The version that it has pushed, as `dataset:NAME@3` */
+      /** The dataset or model that the result is to be pushed to */
+      push: string | null
+      /** The pushed version, such as `dataset:NAME@3` */
       pushed: string | null
       /** Entries whose results were reused */
       reused: number
       /** Estimated seconds until the running stages end */
       seconds_left: number | null
-      /** Its stages */
+      /** Stages of the job */
       stages: components['schemas']['JobStage'][]
       /** `pending` while its input is copied, `running`, `completed`, `failed` or `cancelled` */
       state: components['schemas']['JobState']
-      /** Number of their tasks */
+      /** Number of tasks in the stages that have started */
       tasks: number
-      /** What it waits for, if that takes long */
+      /** Why the job is waiting, if the wait is long */
       waiting: string | null
     }
     /** A task of a detached job. */
     JobTask: {
-      /** When it ended, in milliseconds since 1970 */
+      /** End time, in milliseconds since 1970 */
       ended_ms: number | null
-      /** Number of its entries */
+      /** Number of entries */
       entries: number
-      /** Why it failed */
+      /** Why the task failed */
       error: string | null
-      /** Name of the first */
+      /** Name of the first entry */
       first: string
       /** Task ID */
       id: string
-      /** Name of its stage */
+      /** Name of the task's stage */
       stage: string
-      /** When that member got it, in milliseconds since 1970; null if the leader has not seen that */
+      /**
+       * When the worker received the task, in milliseconds since 1970; null if the leader did not
+       *     observe it
+       */
       started_ms: number | null
-      /** Its state */
+      /** State of the task */
       state: components['schemas']['JobState']
-      /** Peer ID of the member that runs or ran it */
+      /** Peer ID of the member that runs or ran the task */
       worker: string | null
     }
     /** A page of a job's tasks. */
@@ -1194,7 +1241,8 @@ export interface components {
       /** ID of the cluster that the node was in */
       cluster: string
       /**
-       * Set when pins are below their target of copies without this member, or no master has confirmed that it left
+       * Set when pins are below their target of copies without this member, or no master has
+       *     confirmed that it left
        * @default null
        */
       warning: string | null
@@ -1219,26 +1267,26 @@ export interface components {
     }
     /** A join token without its secret. */
     ListedToken: {
-      /** When it was made, in milliseconds since 1970 */
+      /** Creation time, in milliseconds since 1970 */
       created_ms: number
-      /** When it expires, in milliseconds since 1970 */
+      /** Expiry time, in milliseconds since 1970 */
       expires_ms: number
-      /** Its ID, for `cluster token revoke` */
+      /** The token's ID, for `cluster token revoke` */
       id: string
-      /** Node ID of the master that made it */
+      /** Node ID of the master that created the token */
       node: string
-      /** Whether it was revoked and admits no more */
+      /** Whether the token was revoked */
       revoked: boolean
-      /** Role that it admits to: `master`, `worker` or `leecher` */
+      /** Role that the token grants: `master`, `worker` or `leecher` */
       role: string
     }
     /** A pin of this node. */
     LocalPin: {
-      /** Its root */
+      /** The pin's root */
       cid: string
-      /** Its name, if it has one */
+      /** The pin's name, if it has one */
       name: string | null
-      /** Whether it also covers the blocks below its root */
+      /** Whether the pin also covers the blocks below its root */
       recursive: boolean
     }
     /** A page of this node's pins. */
@@ -1252,27 +1300,27 @@ export interface components {
     LogEntry: {
       /** `error`, `warn`, `info`, `debug` or `trace` */
       level: string
-      /** Its subsystem, or the module of a library */
+      /** The subsystem, or the module of a library */
       logger: string
       /** The message, and its values as NAME=VALUE */
       msg: string
-      /** When it was logged, as in RFC 3339 */
+      /** Time of the entry, in RFC 3339 format */
       ts: string
     }
-    /** The levels that were asked for, or what was changed. */
+    /** The requested levels, or a description of the change. */
     LogLevelReply: {
       /** Levels by subsystem */
       Levels?: {
         [key: string]: string
       }
-      /** The change, in words */
+      /** Description of the change */
       Message?: string
     }
     /** One entry of `files/ls`. */
     LsEntry: {
-      /** Its CID; empty without `long`. */
+      /** The entry's CID; empty without `long`. */
       Hash: string
-      /** Its name. */
+      /** The entry's name. */
       Name: string
       /** Bytes of a file; 0 without `long`. */
       Size: number
@@ -1281,7 +1329,7 @@ export interface components {
     }
     /** One entry of a folder. */
     LsLink: {
-      /** Its CID. */
+      /** The entry's CID. */
       Hash: string
       /**
        * Time of modification (RFC 3339); the year 1 when it was not recorded.
@@ -1293,7 +1341,7 @@ export interface components {
        * @default 0
        */
       Mode: number
-      /** Its name; empty for a part of a file. */
+      /** The entry's name; empty for a part of a file. */
       Name: string
       /** Bytes of a file. */
       Size: number
@@ -1309,7 +1357,7 @@ export interface components {
     LsObject: {
       /** The path as it was given. */
       Hash: string
-      /** Its entries. */
+      /** The entries at the path. */
       Links: components['schemas']['LsLink'][]
     }
     /** `ls`: one reply with all entries, or one for each entry when streamed. */
@@ -1317,14 +1365,14 @@ export interface components {
       /** One for each requested path. */
       Objects: components['schemas']['LsObject'][]
     }
-    /** `files/ls`. */
+    /** The reply of `files/ls`. */
     LsReply2: {
       /** The entries; null for an empty directory. */
       Entries: components['schemas']['LsEntry'][] | null
     }
     /** The node that was asked for the cluster's status. */
     MeReply: {
-      /** Its node ID in the cluster, such as `1.7`; null for a leecher */
+      /** The node's ID in the cluster, such as `1.7`; null for a leecher */
       node: string | null
       /** Peer ID of the node that was asked */
       peer: string
@@ -1335,24 +1383,24 @@ export interface components {
     Measurement: {
       /** `hash`, `add` (durable and pinned), `fetch` (by Bitswap over loopback) or `cat` */
       operation: string
-      /** How often it ran */
+      /** Number of operations */
       operations: number
-      /** Its rate */
+      /** Throughput */
       operations_per_second: number
-      /** Median milliseconds of one */
+      /** Median latency in milliseconds */
       p50_ms: number
-      /** Their 99th percentile */
+      /** 99th percentile of the latency in milliseconds */
       p99_ms: number
-      /** For how long */
+      /** Duration of the measurement */
       seconds: number
     }
-    /** What a member says about itself. */
+    /** A member's name, role and labels, as it reported them. */
     MemberName: {
-      /** Its setting `tasks.labels` */
+      /** The member's `tasks.labels` */
       labels: string[]
-      /** Its setting `node.name` */
+      /** The member's `node.name` */
       name: string
-      /** Its peer ID */
+      /** The member's peer ID */
       peer: string
       /** `gateway`, `observer` or `auto`, if that is its setting `role` */
       preset: string | null
@@ -1361,61 +1409,64 @@ export interface components {
     }
     /** A member of the cluster. */
     MemberReply: {
-      /** Multiaddresses on which it listens, as far as known */
+      /** The member's known listen addresses */
       addresses: string[]
-      /** Its node ID in the cluster */
+      /** The member's node ID in the cluster */
       node: string
-      /** Peer ID of a master or worker, lost ones too */
+      /** Peer ID of the master or worker */
       peer: string
       /** `master` or `worker` */
       role: string
       /** `alive`, `suspect`, `lost` or `draining` */
       state: string
-      /** Whether it votes in Raft */
+      /** Whether the member votes in Raft */
       voter: boolean
     }
     /** The free resources of a member's machine. */
     MemberResourcesReply: {
       /** Number of processors */
       cores: number
-      /** Free bytes of the disk with the repo, within storage.max */
+      /** Free bytes on the repo's disk, within `storage.max` */
       disk_free: number
-      /** All bytes of that disk, or storage.max if that is less */
+      /** Size of the repo's disk in bytes, or `storage.max` if that is less */
       disk_total: number
-      /** By how many bytes an hour the free disk space changes; null during the first ten minutes */
+      /** Change in free disk space, in bytes per hour; null during the first ten minutes */
       disk_trend: number | null
       /**
-       * Its setting `tasks.labels`, such as `gpu` or `gpus=2`
+       * The member's `tasks.labels`, such as `gpu` or `gpus=2`
        * @default []
        */
       labels: string[]
       /** Load average over one minute */
       load: number
-      /** Bytes of memory that programs can still have */
+      /** Available memory in bytes */
       memory_free: number
-      /** All bytes of memory, or the limit of its cgroup */
+      /** Total memory in bytes, or the limit of the member's cgroup */
       memory_total: number
-      /** Its setting `node.name`; null until it has told the cluster */
+      /** The member's `node.name`; null until it has reported one */
       name: string | null
       /** Peer ID of the member */
       peer: string
       /** `master` or `worker` */
       role: string
-      /** Tasks that run there */
+      /** Number of running tasks */
       tasks: number
     }
     MemberUsage: {
-      /** Their bytes */
+      /** Total size of those copies in bytes */
       bytes: number
-      /** The bytes that it has left, by its last report */
+      /** The member's free bytes, as last reported */
       disk_free: number | null
-      /** The smaller of its `storage.max` and its disk */
+      /** The smaller of the member's `storage.max` and its disk */
       disk_total: number | null
       /** Peer ID of the member */
       peer: string
-      /** Its complete copies of pins and of their parts */
+      /** Number of complete copies of pins and their parts on the member */
       roots: number
-      /** `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not counted */
+      /**
+       * `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not
+       *     counted
+       */
       state: string
     }
     /** The result of a query. */
@@ -1434,14 +1485,18 @@ export interface components {
     }
     /** The result of an import. */
     MetaImported: {
-      /** How many records were taken over */
+      /** Number of imported records */
       imported: number
     }
     /** A node with a copy. */
     MetaLocation: {
-      /** Its peer ID, the name of a service, or the address that a record names */
+      /** A peer ID, the name of a service, or an address from a record */
       peer: string
-      /** `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a pinning service, `provider` for a node that says in the DHT that it has it, `record` if only a record names it */
+      /**
+       * `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a
+       *     pinning service, `provider` for a node that says in the DHT that it has it, `record` if only
+       *     a record names it
+       */
       source: string
     }
     /** Where copies of a CID are. */
@@ -1453,7 +1508,7 @@ export interface components {
     }
     /** A page of all records. */
     MetaPage: {
-      /** For the next page; none at the end. */
+      /** The cursor of the next page; null on the last. */
       next: string | null
       /** The records. */
       records: components['schemas']['MetaRecord'][]
@@ -1461,12 +1516,12 @@ export interface components {
     /** A record about a CID. */
     MetaRecord: {
       /**
-       * Peer ID of its author; ignored in a request
+       * Peer ID of the record's author; ignored in a request
        * @default null
        */
       author: string | null
       /**
-       * CID that it is about
+       * CID that the record describes
        * @default
        */
       cid: string
@@ -1476,7 +1531,7 @@ export interface components {
        */
       creator: string | null
       /**
-       * CIDs that it was made from
+       * CIDs that the content was derived from
        * @default []
        */
       derived_from: string[]
@@ -1486,7 +1541,7 @@ export interface components {
        */
       description: string | null
       /**
-       * Where copies were when it was written: peer IDs or URLs
+       * Locations of copies when the record was written: peer IDs or URLs
        * @default []
        */
       locations: string[]
@@ -1496,7 +1551,7 @@ export interface components {
        */
       name: string | null
       /**
-       * Other properties by name: texts, whole numbers, true and false
+       * Other properties by name: strings, integers and booleans
        * @default {}
        */
       properties: unknown
@@ -1511,7 +1566,7 @@ export interface components {
        */
       tags: string[]
       /**
-       * When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+       * When the record was written, as `2026-12-31T10:00:00Z`; ignored in a request
        * @default null
        */
       time: string | null
@@ -1538,7 +1593,7 @@ export interface components {
     }
     /** How many records a node has. */
     MetaStats: {
-      /** Equal on nodes with the same records */
+      /** Hash of all records; equal on nodes with the same records */
       digest: string
       /** Records, of all authors */
       records: number
@@ -1554,9 +1609,9 @@ export interface components {
     }
     /** A member with its name. */
     NamedMeReply: {
-      /** Its setting `node.name`; null until it has told the cluster */
+      /** The member's `node.name`; null until it has reported one */
       name: string | null
-      /** Its node ID in the cluster, such as `1.7`; null for a leecher */
+      /** The node's ID in the cluster, such as `1.7`; null for a leecher */
       node: string | null
       /** Peer ID of the node that was asked */
       peer: string
@@ -1565,19 +1620,19 @@ export interface components {
     }
     /** A member with its name. */
     NamedMemberReply: {
-      /** Multiaddresses on which it listens, as far as known */
+      /** The member's known listen addresses */
       addresses: string[]
-      /** Its setting `node.name`; null until it has told the cluster */
+      /** The member's `node.name`; null until it has reported one */
       name: string | null
-      /** Its node ID in the cluster */
+      /** The member's node ID in the cluster */
       node: string
-      /** Peer ID of a master or worker, lost ones too */
+      /** Peer ID of the master or worker */
       peer: string
       /** `master` or `worker` */
       role: string
       /** `alive`, `suspect`, `lost` or `draining` */
       state: string
-      /** Whether it votes in Raft */
+      /** Whether the member votes in Raft */
       voter: boolean
     }
     /** The cluster's state, as one member sees it. */
@@ -1589,12 +1644,12 @@ export interface components {
       /** Last committed Raft log index */
       committed: number
       /**
-       * Version of the formats that the masters use; it rises by itself when all of them are upgraded
+       * Version of the formats that the masters use; raised automatically once all are upgraded
        * @default 0
        */
       feature_level: number
       /**
-       * Whether there are no such problems
+       * Whether there are no warnings
        * @default false
        */
       healthy: boolean
@@ -1602,27 +1657,29 @@ export interface components {
       leader: string | null
       /** The node that was asked. */
       me: components['schemas']['NamedMeReply']
-      /** The masters and workers, lost ones too. */
+      /** The masters and workers, including lost ones. */
       members: components['schemas']['NamedMemberReply'][]
       /**
-       * Risks that leave it healthy, such as members that archive to one bucket
+       * Risks that do not affect `healthy`, such as members that archive to one bucket
        * @default []
        */
       notes: string[]
       /**
-       * What only members get: nothing (`open`), the `topics`, or those and all content (`private`)
+       * What is restricted to members: nothing (`open`), the `topics`, or topics and all content
+       *     (`private`)
        * @default open
        */
       privacy: components['schemas']['Privacy']
       /** Raft term */
       term: number
       /**
-       * Problems for the operator to look at, such as a lost member or a wrong clock, each with its remedy
+       * Problems for the operator to look at, such as a lost member or a wrong clock, each with its
+       *     remedy
        * @default []
        */
       warnings: string[]
     }
-    /** The members that have told their names. */
+    /** The members that have reported their names. */
     NamesReply: {
       /** Masters, workers, and the leechers of the last two days */
       members: components['schemas']['MemberName'][]
@@ -1630,23 +1687,23 @@ export interface components {
     /** A new token. */
     NewApiToken: {
       /**
-       * Whether every member of the cluster accepts it
+       * Whether every member of the cluster accepts the token
        * @default false
        */
       cluster: boolean
-      /** When it was created, in milliseconds since 1970 */
+      /** Creation time, in milliseconds since 1970 */
       created_ms: number
-      /** Whether it has expired */
+      /** Whether the token has expired */
       expired: boolean
-      /** When it expires, in milliseconds since 1970; null for never */
+      /** Expiry time, in milliseconds since 1970; null for never */
       expires_ms: number | null
-      /** Most bytes of those pins; null for no limit */
+      /** Maximum total size of those pins in bytes; null for no limit */
       max_bytes: number | null
-      /** Most pins by the Pinning Service API; null for no limit */
+      /** Maximum number of pins through the Pinning Service API; null for no limit */
       max_pins: number | null
-      /** Its name */
+      /** The token's name */
       name: string
-      /** Most requests a second; null for the setting `api.rate_limit` */
+      /** Maximum requests per second; null for the setting `api.rate_limit` */
       rate_limit: number | null
       /** `read`, `write`, `tasks`, `pinning` or `admin` */
       scopes: string[]
@@ -1655,28 +1712,34 @@ export interface components {
     }
     /** The node's latest samples. */
     NodeHistory: {
-      /** One a second, the oldest first */
+      /** One sample per second, oldest first */
       samples: components['schemas']['NodeSample'][]
     }
     NodeHold: {
       /** The held root that contains the CID; null if the CID itself is held */
       inside: string | null
-      /** The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree` */
+      /**
+       * The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`,
+       *     `task_result` or `files_tree`
+       */
       kind: string
-      /** Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name */
+      /**
+       * The owner's name: the value of `--owner`, a token, a dataset or model, a job or a task; for
+       *     a node's own pin, the pin's name
+       */
       owner: string | null
     }
     /** The node's totals at one time. */
     NodeSample: {
-      /** Bytes from peers since the daemon's start */
+      /** Bytes received from peers since the daemon started */
       received: number
-      /** Bytes to peers since then */
+      /** Bytes sent to peers since the daemon started */
       sent: number
       /** Bytes of the stored blocks */
       stored: number
       /** The cluster's tasks that this master has seen end; null on other nodes */
       tasks: components['schemas']['EndedTasks'] | null
-      /** When it was taken, in milliseconds since 1970 */
+      /** Time of the sample, in milliseconds since 1970 */
       time_ms: number
     }
     /** One block, by `/api/v1/stat`. */
@@ -1685,11 +1748,11 @@ export interface components {
       block_size: number
       /** CID of the block */
       cid: string
-      /** Name of its codec in the multicodec table */
+      /** Name of the block's codec in the multicodec table */
       codec: string
       /**
-       * Bytes of the whole DAG, repeated blocks counted each time, as the DAG itself says (`dag stat` reads and counts
-       *     them); null when its codec does not say
+       * Bytes of the whole DAG, repeated blocks counted each time, as the DAG itself says
+       *     (`dag stat` reads and counts them); null when its codec does not say
        */
       cumulative_size: number | null
       /** Number of links in the block */
@@ -1702,17 +1765,18 @@ export interface components {
     OkToStopReply: {
       /** Whether the cluster can do without all of the members at once */
       ok: boolean
-      /** Why it cannot */
+      /** Why the members cannot be stopped */
       reasons: string[]
     }
-    /** A part of what the last attempt at a task has printed. */
+    /** A chunk of the output of a task's last attempt. */
     OutputReply: {
       /** The attempt's fencing token; none before the first attempt. */
       attempt: string | null
-      /** The offset of what follows. */
+      /** The offset to request next. */
       next: number
       /**
-       * The offset of the text: greater than the requested one when the bytes between are no longer kept.
+       * The offset of the text: greater than the requested one when the bytes between are no longer
+       *     kept.
        * @default 0
        */
       offset: number
@@ -1720,21 +1784,27 @@ export interface components {
       printed: number
       /** Whether the task has not ended, so that more may follow. */
       running: boolean
-      /** The text; bytes that are no UTF-8 are replaced. */
+      /** The text; invalid UTF-8 is replaced. */
       text: string
-      /** Peer id of the worker that runs or ran it. */
+      /** Peer id of the attempt's worker. */
       worker: string | null
     }
     OwnerUsage: {
-      /** Their bytes */
+      /** Total size of those roots in bytes */
       bytes: number
-      /** The bytes of all their complete copies */
+      /** Total size of all complete copies of those roots in bytes */
       copied_bytes: number
-      /** The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree` */
+      /**
+       * The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`,
+       *     `task_result` or `files_tree`
+       */
       kind: string
-      /** Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name */
+      /**
+       * The owner's name: the value of `--owner`, a token, a dataset or model, a job or a task; for
+       *     a node's own pin, the pin's name
+       */
       owner: string | null
-      /** The roots that it holds */
+      /** Number of roots that the owner holds */
       roots: number
     }
     /** A stored bundle. */
@@ -1744,7 +1814,10 @@ export interface components {
     }
     /** The parts in which a large pin is kept. */
     PartsReply: {
-      /** Files and folders with data in those parts, the fewest copies first; not looked up while waiting */
+      /**
+       * Files and folders with data in those parts, the fewest copies first; not looked up while
+       *     waiting
+       */
       at_risk: components['schemas']['PathAtRisk'][]
       /** Parts with fewer copies than the pin's target */
       lacking: number
@@ -1756,12 +1829,12 @@ export interface components {
       total: number
     }
     PathAtRisk: {
-      /** Complete copies of its weakest part, on members that can be reached */
+      /** Complete copies of the path's least replicated part, on reachable members */
       copies: number
       /** Path below the root; `/` is the root itself */
       path: string
     }
-    /** `resolve`. */
+    /** The reply of `resolve`. */
     PathReply: {
       /** `/ipfs/CID`, and the rest of the path within that block. */
       Path: string
@@ -1769,26 +1842,26 @@ export interface components {
     /** A peer's information from the identify protocol. */
     PeerIdentify: {
       /**
-       * Its agent version.
+       * The peer's agent version.
        * @default
        */
       AgentVersion: string
       /**
-       * Its id.
+       * The peer id.
        * @default
        */
       ID: string
       /**
-       * The protocols that it supports.
+       * The protocols that the peer supports.
        * @default []
        */
       Protocols: string[]
     }
     /** The reputation of a peer. */
     PeerScore: {
-      /** Its ID. */
+      /** The peer's ID. */
       id: string
-      /** Its reasons, in words. */
+      /** The reasons for the score. */
       reasons: string[]
       /** The score in [0, 1]; 0.5 for an unknown peer, 0 while banned. */
       score: number
@@ -1807,9 +1880,9 @@ export interface components {
     }
     /** The daemon's load. */
     Performance: {
-      /** Processor time since then */
+      /** Processor time since the daemon's start */
       cpu_seconds: number
-      /** Resident memory; null where the system does not tell */
+      /** Resident memory; null where the system does not report it */
       memory_bytes: number | null
       /** The limits of the diagnostic routes */
       pools: {
@@ -1828,7 +1901,7 @@ export interface components {
     }
     /** A line of `pin/add`: the pins, or progress. */
     PinEvent: {
-      /** Their bytes. */
+      /** Total size of those blocks in bytes. */
       Bytes?: number
       /** The CIDs of the pins; absent in a line of progress. */
       Pins?: string[]
@@ -1839,12 +1912,12 @@ export interface components {
     PinLine: {
       /** The CID. */
       Cid: string
-      /** Its name, when names were asked for and it has one. */
+      /** The pin's name, if it has one and names were requested. */
       Name?: string
       /** As in [`PinType`]. */
       Type: string
     }
-    /** `pin/ls` without streaming. */
+    /** The reply of `pin/ls` without streaming. */
     PinList: {
       /** Type and name by CID; absent when there is none. */
       Keys?: {
@@ -1853,14 +1926,14 @@ export interface components {
     }
     /** Where the copies of pins are. */
     PinStatusPage: {
-      /** For the next page; null at the end */
+      /** The cursor of the next page; null on the last */
       next: string | null
       pins: components['schemas']['ReplicasReply'][]
     }
     /** One pin of `pin/ls` as a map's value. */
     PinType: {
       /**
-       * Its name, when names were asked for.
+       * The pin's name, if names were requested.
        * @default
        */
       Name: string
@@ -1873,7 +1946,7 @@ export interface components {
       BadNodes?: components['schemas']['BadNode'][]
       /** The pin's root. */
       Cid?: string
-      /** Whether its DAG is complete and undamaged; absent when it is not. */
+      /** Whether the pin's DAG is complete and undamaged; absent when it is not. */
       Ok?: boolean
     }
     /** A line of `ping`: a round trip, a failed one, or a remark. */
@@ -1889,7 +1962,7 @@ export interface components {
     PinningFailure: {
       error: components['schemas']['FailureReason']
     }
-    /** What a client asks to be pinned. */
+    /** The content that a client asks to have pinned. */
     PinningPin: {
       /** The root of the DAG. */
       cid: string
@@ -1916,7 +1989,7 @@ export interface components {
     }
     /** A request and its state. */
     PinningStatus: {
-      /** When it was made, by RFC 3339; no two requests of a token have the same time. */
+      /** The creation time in RFC 3339 format. No two requests of a token have the same time. */
       created: string
       /**
        * Addresses of the peers that fetch the content.
@@ -1935,7 +2008,7 @@ export interface components {
       /** `queued`, `pinning`, `pinned` or `failed`. */
       status: string
     }
-    /** `pin/rm` and `pin/update`. */
+    /** The reply of `pin/rm` and `pin/update`. */
     PinsReply: {
       /** The CIDs of the pins. */
       Pins: string[]
@@ -1945,24 +2018,24 @@ export interface components {
       plugins: components['schemas']['PluginStatus'][]
     }
     PluginResult: {
-      /** What the method returned */
+      /** The method's return value */
       result: unknown
     }
     /** @enum {string} */
     PluginState: 'disabled' | 'starting' | 'running' | 'failed'
     /** A plugin of the daemon. */
     PluginStatus: {
-      /** Whether it is meant to run */
+      /** Whether the plugin is enabled */
       enabled: boolean
-      /** The reason of the last failure */
+      /** Reason for the last failure */
       error: string | null
-      /** How often it has crashed, hung or failed to start */
+      /** Number of crashes, timeouts and failed starts */
       failures: number
-      /** The methods that it offered at its last start */
+      /** Methods that the plugin offered at its last start */
       methods: string[]
-      /** Its name */
+      /** Name of the plugin */
       name: string
-      /** The scopes of its token */
+      /** Scopes of the plugin's token */
       scopes: string[]
       /** `disabled`, `starting`, `running`, or `failed` until its next start */
       state: components['schemas']['PluginState']
@@ -1973,19 +2046,20 @@ export interface components {
       max_workers: number
     }
     /**
-     * What only members get: nothing (`open`), the cluster's `topics`, or those and all content (`private`).
+     * The data that is restricted to members: nothing (`open`), the cluster's topics (`topics`), or
+     *     the topics and all content (`private`).
      * @enum {string}
      */
     Privacy: 'open' | 'topics' | 'private'
-    /** The process that has answered. */
+    /** The daemon's process. */
     Process: {
-      /** Whether there are several; all run in this process */
+      /** Whether there are several acceptors; all run in this process */
       multiprocess_mode: boolean
-      /** Its process ID */
+      /** The process ID */
       pid: number
-      /** Number of the worker that has accepted this connection */
+      /** Index of the acceptor that took this connection */
       worker_id: number
-      /** How many workers accept connections */
+      /** Number of acceptors (the setting `api.workers`) */
       workers: number
     }
     /** The node's identity and process. */
@@ -2004,18 +2078,18 @@ export interface components {
     ProposalReply: {
       /** Node IDs of the masters that agree */
       agree: string[]
-      /** Node IDs of the masters that do not */
+      /** Node IDs of the masters that disagree */
       disagree: string[]
       /** Name of the setting */
       key: string
-      /** Its number, for `cluster config vote` */
+      /** The proposal's number, for `cluster config vote` */
       proposal: number
       /** `open`, `accepted` or `rejected` */
       state: string
       /** Proposed value; null for the default */
       value: number | null
     }
-    /** Kubo has the first two fields only. */
+    /** A published name. Kubo has the first two fields only. */
     PublishReply: {
       /**
        * The number of DHT servers and routers that have taken the record.
@@ -2033,16 +2107,16 @@ export interface components {
     PubsubMessage: {
       /** The payload, in multibase */
       data: string
-      /** Peer ID of its author */
+      /** Peer ID of the message's author */
       from: string
       /** The author's sequence number: eight bytes, big-endian, in multibase */
       seqno: string
-      /** Its topic, in multibase */
+      /** The message's topic, in multibase */
       topicIDs: string[]
     }
     /** The reply of a node that is ready. */
     Ready: {
-      /** true: a node that is not ready answers with an error */
+      /** Always true: a node that is not ready returns an error */
       ready: boolean
     }
     RecordFields: {
@@ -2066,19 +2140,19 @@ export interface components {
       Ref: string
     }
     RegistryChange_double: {
-      /** Its value in the first version; null if it was added */
+      /** Value in the first version; null if it was added */
       from: number | null
-      /** Its name */
+      /** Name of the metric or parameter */
       name: string
-      /** Its value in the second version; null if it was removed */
+      /** Value in the second version; null if it was removed */
       to: number | null
     }
     RegistryChange_string: {
-      /** Its value in the first version; null if it was added */
+      /** Value in the first version; null if it was added */
       from: string | null
-      /** Its name */
+      /** Name of the metric or parameter */
       name: string
-      /** Its value in the second version; null if it was removed */
+      /** Value in the second version; null if it was removed */
       to: string | null
     }
     RegistryDiff: {
@@ -2096,15 +2170,15 @@ export interface components {
       to: string
       /** Whether more files differ than are listed */
       truncated: boolean
-      /** What to tell the user */
+      /** Warnings to show to the user */
       warnings: string[]
     }
     RegistryFileChange: {
-      /** Its bytes in the first version; null if it was added */
+      /** Size in bytes in the first version; null if the file was added */
       from_size: number | null
-      /** Its path; `.` for a version that is one file */
+      /** Path of the file; `.` for a version that is one file */
       path: string
-      /** Its bytes in the second version; null if it was removed */
+      /** Size in bytes in the second version; null if the file was removed */
       to_size: number | null
     }
     RegistryList: {
@@ -2116,7 +2190,7 @@ export interface components {
       /** The latest version of each name */
       versions: components['schemas']['RegistryVersion'][]
       /**
-       * What to tell the user
+       * Warnings to show to the user
        * @default []
        */
       warnings: string[]
@@ -2132,7 +2206,7 @@ export interface components {
       /** The versions, the newest first */
       versions: components['schemas']['RegistryVersion'][]
       /**
-       * What to tell the user
+       * Warnings to show to the user
        * @default []
        */
       warnings: string[]
@@ -2143,11 +2217,11 @@ export interface components {
       alias: string
       /** Peer ID of the node that moved it */
       author: string
-      /** When, in milliseconds since 1970 */
+      /** Time of the move, in milliseconds since 1970 */
       created_ms: number
-      /** The id of its new version; null if it was removed */
+      /** The id of the version that the alias now points to; null if the alias was removed */
       id: string | null
-      /** One more than that of the previous move; the highest counts */
+      /** Sequence number of the move; the highest one wins */
       sequence: number
     }
     RegistryRemoved: {
@@ -2155,46 +2229,46 @@ export interface components {
       removed: components['schemas']['RegistryVersion'][]
     }
     RegistrySource: {
-      /** The id of a version that it was made from, or another CID */
+      /** The id of the source version, or another CID */
       cid: string
-      /** That version, as `dataset:NAME@3` */
+      /** The source version, as `dataset:NAME@3` */
       reference: string | null
     }
     /** A version of a dataset or a model. */
     RegistryVersion: {
-      /** The aliases that point to it */
+      /** Aliases that point to this version */
       aliases: string[]
       /** Peer ID of the node that pushed it */
       author: string
-      /** CID of its files */
+      /** CID of the version's files */
       cid: string
-      /** When, in milliseconds since 1970 */
+      /** Time of the push, in milliseconds since 1970 */
       created_ms: number
-      /** CID of its manifest, which is held; `NAME@ID` always means this version */
+      /** CID of the version's manifest, which is pinned; `NAME@ID` always means this version */
       id: string
-      /** What has changed */
+      /** Description of the changes */
       message: string | null
       /** Measured numbers by name */
       metrics: unknown
       /** Name of the dataset or model */
       name: string
-      /** Settings that it was made with, as texts by name */
+      /** Parameters that the version was made with, as strings by name */
       params: unknown
       /** Kind, name and number, as `model:NAME@3` */
       reference: string
-      /** Bytes of its blocks */
+      /** Size of the version's blocks in bytes */
       size: number | null
-      /** What it was made from */
+      /** Inputs that the version was made from */
       sources: components['schemas']['RegistrySource'][]
       /**
        * Whether the leader could not be asked, so that later changes may be missing
        * @default false
        */
       stale: boolean
-      /** Its number, from 1 */
+      /** Version number, starting at 1 */
       version: number
       /**
-       * What to tell the user, such as that copies are lacking
+       * Warnings to show to the user, such as missing copies
        * @default []
        */
       warnings: string[]
@@ -2215,7 +2289,7 @@ export interface components {
     }
     /** A line of `block/rm`. */
     Removed: {
-      /** Why it was not removed; empty when it was. */
+      /** Why the block could not be removed; empty on success. */
       Error?: string
       /** The CID. */
       Hash?: string
@@ -2231,21 +2305,22 @@ export interface components {
       cid: string
       /** How many copies are complete, on members that can be reached */
       complete: number
-      /** The members that hold it or are to hold it; for a pin in parts, those of its weakest part */
+      /** The current and assigned holders; for a pin in parts, those of its least replicated part */
       copies: components['schemas']['CopyReply'][]
       /**
-       * The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
+       * Up to 100 pins that keep this CID. One with another CID was updated, and keeps this CID
+       *     until the new one is copied
        * @default []
        */
       entries: components['schemas']['ClusterPinEntry'][]
-      /** Its minimum of copies */
+      /** The pin's minimum number of copies */
       min: number
       /**
-       * That risk in words, and the members that did not tell their buckets
+       * Descriptions of that risk, and the members that did not report their buckets
        * @default []
        */
       notes: string[]
-      /** Only for a large pin, which is spread over members */
+      /** The parts of a large pin that is spread over members; absent for other pins */
       parts?: components['schemas']['PartsReply'] | null
       /** Whether at least the minimum of copies is complete */
       replicated: boolean
@@ -2254,10 +2329,10 @@ export interface components {
        * @default []
        */
       shared_buckets: string[]
-      /** The number of copies that the cluster keeps of it */
+      /** The pin's target number of copies */
       target: number
     }
-    /** `repo/stat` and `stats/repo`. */
+    /** The reply of `repo/stat` and `stats/repo`. */
     RepoStat: {
       /**
        * Number of blocks; 0 with the option `size-only`.
@@ -2275,17 +2350,17 @@ export interface components {
        */
       RepoSize: number
       /**
-       * Most bytes that blocks may take on the disk; `u64::MAX` when there is no limit.
+       * Storage limit for blocks in bytes; `u64::MAX` when there is no limit.
        * @default 0
        */
       StorageMax: number
       /**
-       * Version of its layout, such as `fs-repo@2`; empty with `size-only`.
+       * Version of the repo's layout, such as `fs-repo@2`; empty with `size-only`.
        * @default
        */
       Version: string
     }
-    /** `repo/version`. */
+    /** The reply of `repo/version`. */
     RepoVersion: {
       /** Version of the layout. */
       Version: string
@@ -2294,22 +2369,22 @@ export interface components {
     RequestStatistics: {
       /** Mean seconds until the response began */
       avg_response_time: number
-      /** The others */
+      /** Requests with a status of 400 or above */
       failed_requests: number
-      /** Their median */
+      /** Median seconds until the response began */
       p50_response_time: number
-      /** Their 99th percentile */
+      /** 99th percentile of the seconds until the response began */
       p99_response_time: number
-      /** Mean over the last minute */
+      /** Mean request rate over the last minute */
       requests_per_second: number
-      /** The successful ones in percent */
+      /** Percentage of successful requests */
       success_rate: number
-      /** Those with a status below 400 */
+      /** Requests with a status below 400 */
       successful_requests: number
       /** Requests that were answered */
       total_requests: number
     }
-    /** `dag/resolve`. */
+    /** The reply of `dag/resolve`. */
     ResolveReply: {
       /** CID of the last block on the path. */
       Cid: components['schemas']['CidLink']
@@ -2318,11 +2393,11 @@ export interface components {
     }
     /** A limited resource. */
     ResourceReply: {
-      /** The most that there may be; null when only each connection has a limit */
+      /** The limit; null when only each connection has one */
       limit: number | null
       /** `connections`, `inbound-streams`, `outbound-streams` or `known-peers` */
       name: string
-      /** How many there are */
+      /** Number in use */
       used: number
     }
     /** The swarm's resource usage and limits. */
@@ -2332,7 +2407,7 @@ export interface components {
     }
     /** A backend that was restarted. */
     RestartReply: {
-      /** What was done */
+      /** Description of the action taken */
       done: string
       /** Name of the backend */
       name: string
@@ -2350,7 +2425,7 @@ export interface components {
     RouteStats: {
       /** Wanted blocks that were received since the daemon's start */
       blocks_received: number
-      /** Their bytes */
+      /** Total size of the received blocks */
       bytes_received: number
       /** Known DHT servers */
       dht_servers: number
@@ -2358,7 +2433,7 @@ export interface components {
       duplicate_blocks: number
       /** Connected peers */
       peers: number
-      /** The best first */
+      /** The sources, best first */
       sources: components['schemas']['Source'][]
     }
     /** The sources of each CID. */
@@ -2378,20 +2453,20 @@ export interface components {
     }
     /** A peer in a [`RoutingEvent`]. */
     RoutingPeer: {
-      /** Its multiaddresses. */
+      /** The peer's multiaddresses. */
       Addrs: string[]
-      /** Its id. */
+      /** The peer id. */
       ID: string
     }
-    /** Some files, as columns of equal length. */
+    /** A page of files, as columns of equal length. */
     SamplePage: {
-      /** Their CIDs */
+      /** The files' CIDs */
       cids: string[]
       /** Not a column: the paths of symbolic links and other entries that are not files */
       left_out: string[]
-      /** Their paths below the folder */
+      /** The files' paths below the folder */
       paths: string[]
-      /** Their bytes */
+      /** The files' sizes in bytes */
       sizes: number[]
     }
     /**
@@ -2400,7 +2475,7 @@ export interface components {
      */
     Scope: 'read' | 'write' | 'tasks' | 'pinning' | 'admin'
     ServiceStat: {
-      /** Why it is invalid; not in Kubo. */
+      /** Why the service is invalid; not in Kubo. */
       Error?: string | null
       PinCount?: components['schemas']['PinCount'] | null
       /** `valid` or `invalid`. */
@@ -2408,7 +2483,7 @@ export interface components {
     }
     /** The caller of a request. */
     Session: {
-      /** When its token expires, in milliseconds since 1970; null for never */
+      /** When the token expires, in milliseconds since 1970; null for never */
       expires_ms: number | null
       /** URL of this node's gateway, as programs on its machine reach it; null without one */
       gateway: string | null
@@ -2416,22 +2491,22 @@ export interface components {
       private: boolean
       /** This node's role: `master`, `worker` or `leecher`; null outside a cluster */
       role: string | null
-      /** Its permissions, with those that `admin` includes */
+      /** The caller's permissions, including those that `admin` implies */
       scopes: components['schemas']['Scope'][]
-      /** Name of its token; null if it has sent none */
+      /** Name of the caller's token; null without one */
       token: string | null
     }
     /** A setting of the cluster. */
     SettingReply: {
-      /** Its description */
+      /** The setting's description */
       about: string
       /** Whether a majority of the masters has to agree to a change */
       guarded: boolean
-      /** Its name */
+      /** The setting's name */
       key: string
-      /** Revision that set it; null when it has its default */
+      /** Revision that set the value; null for the default */
       revision: number | null
-      /** Its value; durations of members' settings in milliseconds */
+      /** The setting's value; durations of members' settings are in milliseconds */
       value: number
     }
     /** The settings of the cluster. */
@@ -2445,44 +2520,50 @@ export interface components {
     }
     /** The reply of a node that has settled. */
     Settled: {
-      /** true: a node that has not settled answers with an error */
+      /** Always true: a node that has not settled returns an error */
       settled: boolean
     }
     /** A link to content. */
     SharedLink: {
-      /** CID of what the link opens, with everything below it */
+      /** CID of the shared content; the link covers everything below it */
       cid: string
-      /** When it expires, in milliseconds since 1970; null if the content is public */
+      /** When the link expires, in milliseconds since 1970; null if the content is public */
       expires_ms: number | null
-      /** Its path, at the gateway of any member */
+      /** The link's path, valid at the gateway of any member */
       path: string
-      /** Its URL at this node's gateway, as programs on that machine reach it; null without a gateway */
+      /**
+       * The link's URL at this node's gateway, as programs on that machine reach it; null without a
+       *     gateway
+       */
       url: string | null
     }
     /** An item that was not imported. */
     Skipped: {
-      /** Its CID or name. */
+      /** The item's CID or name. */
       name: string
-      /** Why, and what to do. */
+      /** Why the item was skipped, and what to do. */
       reason: string
-      /** `pin`, `files`, `key`, `block`, `state`, or `archive` for what has no CID. */
+      /**
+       * The type of the item: `pin`, `files`, `key`, `block`, `state`, or `archive` for damage that
+       *     has no CID.
+       */
       what: string
     }
     /** A peer or gateway that content comes from. */
     Source: {
-      /** Its peer ID, or the URL of a gateway */
+      /** Peer ID, or the URL of a gateway */
       id: string
       /** Why it has this rank */
       reasons: string[]
-      /** Its reputation from 0 to 1; 0.5 when it is unknown */
+      /** Reputation from 0 to 1; 0.5 if unknown */
       score: number
       /** Whether it is neither banned nor waiting after a failure */
       usable: boolean
     }
-    /** `files/stat`. */
+    /** The reply of `files/stat`. */
     StatReply: {
       /**
-       * Number of links in its own block.
+       * Number of links in the root block.
        * @default 0
        */
       Blocks: number
@@ -2498,11 +2579,14 @@ export interface components {
       Hash: string
       /** Whether the whole DAG is in the repo. */
       Local?: boolean
-      /** Go's file mode in octal digits: permissions, and bits for directories and links; empty when there is none. */
+      /**
+       * Go's file mode in octal digits: permissions, and bits for directories and links; empty when
+       *     there is none.
+       */
       Mode?: string
       /** Modification time in seconds since 1970; 0 when there is none. */
       Mtime?: number
-      /** Its nanoseconds. */
+      /** Nanoseconds of the modification time. */
       MtimeNsecs?: number
       /**
        * Bytes of a file.
@@ -2525,13 +2609,13 @@ export interface components {
       BlocksReceived: number
       /** Blocks sent. */
       BlocksSent: number
-      /** Their bytes. */
+      /** Bytes of wanted blocks received. */
       DataReceived: number
-      /** Their bytes. */
+      /** Bytes of blocks sent. */
       DataSent: number
       /** Blocks received that were stored already. */
       DupBlksReceived: number
-      /** Their bytes. */
+      /** Bytes of duplicate blocks received. */
       DupDataReceived: number
       /** Messages received. */
       MessagesReceived: number
@@ -2546,11 +2630,11 @@ export interface components {
       Sweep: unknown
       /** Announcements that DHT servers have stored. */
       announced: number
-      /** Announcements that none has stored. */
+      /** Announcements that no DHT server has stored. */
       failed: number
-      /** When the last sweep has ended, in milliseconds since 1970. */
+      /** When the last sweep ended, in milliseconds since 1970. */
       last_sweep_ms: number | null
-      /** CIDs that wait for their announcement, or for another try. */
+      /** CIDs that are waiting to be announced or retried. */
       queued: number
       /** Whether all roots are being announced again. */
       sweeping: boolean
@@ -2561,13 +2645,13 @@ export interface components {
     StatSummary: {
       /** The size of each DAG. */
       DagStats?: components['schemas']['DagStatReply'][]
-      /** Bytes of all DAGs divided by bytes of the different blocks; at the end only. */
+      /** Bytes of all DAGs divided by bytes of the unique blocks; at the end only. */
       Ratio?: number
       /** Bytes saved by blocks that several DAGs share; at the end only. */
       SharedSize?: number
-      /** Their bytes. */
+      /** Total size of the unique blocks in bytes. */
       TotalSize?: number
-      /** Different blocks of all DAGs; at the end only. */
+      /** Number of unique blocks in all DAGs; at the end only. */
       UniqueBlocks?: number
     }
     /** The cluster's state, as one member sees it. */
@@ -2582,19 +2666,19 @@ export interface components {
       leader: string | null
       /** The node that was asked. */
       me: components['schemas']['MeReply']
-      /** The masters and workers, lost ones too. */
+      /** The masters and workers, including lost ones. */
       members: components['schemas']['MemberReply'][]
       /** Raft term */
       term: number
     }
-    /** `swarm/connect` and other replies in plain text. */
+    /** Lines of text, as in the reply of `swarm/connect`. */
     Strings: {
       /** The lines of text. */
       Strings: string[]
     }
     /** One peer of `swarm/peers`. */
     SwarmPeer: {
-      /** Its address, without `/p2p/…`. */
+      /** The peer's address, without `/p2p/…`. */
       Addr: string
       /**
        * 1 = inbound, 2 = outbound.
@@ -2602,7 +2686,7 @@ export interface components {
        */
       Direction: number
       /**
-       * Its identify information.
+       * The peer's information from the identify protocol.
        * @default {
        *       "AgentVersion": "",
        *       "ID": "",
@@ -2620,7 +2704,7 @@ export interface components {
        * @default
        */
       Muxer: string
-      /** Its id. */
+      /** The peer id. */
       Peer: string
       /**
        * Always null here.
@@ -2628,14 +2712,14 @@ export interface components {
        */
       Streams: string[] | null
     }
-    /** `swarm/peers`. */
+    /** The reply of `swarm/peers`. */
     SwarmPeers: {
       /** The connected peers; null when there are none, as in Kubo. */
       Peers: components['schemas']['SwarmPeer'][] | null
     }
     /** A page of tasks, with their times and needs. */
     TaskPage: {
-      /** For the next page; none at the end. */
+      /** The cursor of the next page; null on the last. */
       next: string | null
       /** The tasks. */
       tasks: components['schemas']['TaskReport'][]
@@ -2643,22 +2727,22 @@ export interface components {
     /** A task; fields that are not known yet are null. */
     TaskReply: {
       /**
-       * Peer ID of the master that signed the receipt of its acceptance
+       * Peer ID of the master that signed the acceptance receipt
        * @default null
        */
       accepted_by: string | null
       /**
-       * Raft log index at which it was accepted
+       * Raft log index at which the task was accepted
        * @default null
        */
       accepted_index: number | null
       /**
-       * How often it was assigned to a worker
+       * How many times the task was assigned to a worker
        * @default null
        */
       attempts: number | null
       /**
-       * Why it failed
+       * Why the task failed
        * @default null
        */
       error: string | null
@@ -2683,12 +2767,12 @@ export interface components {
        */
       kind: string | null
       /**
-       * Peer ID of the master that signed the receipt of its outcome
+       * Peer ID of the master that signed the outcome receipt
        * @default null
        */
       outcome_by: string | null
       /**
-       * Raft log index of its outcome
+       * Raft log index of the task's outcome
        * @default null
        */
       outcome_index: number | null
@@ -2703,7 +2787,7 @@ export interface components {
        */
       state: string
       /**
-       * Peer ID of the worker that runs it or ran it last
+       * Peer ID of the task's current or last worker
        * @default null
        */
       worker: string | null
@@ -2711,47 +2795,47 @@ export interface components {
     /** [`TaskReply`] with fields of later versions. */
     TaskReport: {
       /**
-       * Peer ID of the master that signed the receipt of its acceptance
+       * Peer ID of the master that signed the acceptance receipt
        * @default null
        */
       accepted_by: string | null
       /**
-       * Raft log index at which it was accepted
+       * Raft log index at which the task was accepted
        * @default null
        */
       accepted_index: number | null
       /**
-       * When it was accepted, in milliseconds since 1970
+       * Time of acceptance, in milliseconds since 1970
        * @default null
        */
       accepted_ms: number | null
       /**
-       * How often it was assigned to a worker
+       * How many times the task was assigned to a worker
        * @default null
        */
       attempts: number | null
       /**
-       * Peer ID of the node that submitted it; null while only its receipt is known
+       * Peer ID of the node that submitted the task; null while only its receipt is known
        * @default null
        */
       author: string | null
       /**
-       * Raft log index of its last change; null while only its receipt is known
+       * Raft log index of the task's last change; null while only its receipt is known
        * @default null
        */
       changed_index: number | null
       /**
-       * When it changed last, in milliseconds since 1970
+       * Time of the last change, in milliseconds since 1970
        * @default null
        */
       changed_ms: number | null
       /**
-       * Why it failed
+       * Why the task failed
        * @default null
        */
       error: string | null
       /**
-       * When it ends as timed out unless it is done, in milliseconds since 1970
+       * Deadline after which the task times out, in milliseconds since 1970
        * @default null
        */
       expires_ms: number | null
@@ -2776,17 +2860,17 @@ export interface components {
        */
       kind: string | null
       /**
-       * What it needs of a worker, such as `gpu` or `cores=4`
+       * The task's requirements for a worker, such as `gpu` or `cores=4`
        * @default []
        */
       needs: string[]
       /**
-       * Peer ID of the master that signed the receipt of its outcome
+       * Peer ID of the master that signed the outcome receipt
        * @default null
        */
       outcome_by: string | null
       /**
-       * Raft log index of its outcome
+       * Raft log index of the task's outcome
        * @default null
        */
       outcome_index: number | null
@@ -2806,17 +2890,18 @@ export interface components {
        */
       waiting: string | null
       /**
-       * Peer ID of the worker that runs it or ran it last
+       * Peer ID of the task's current or last worker
        * @default null
        */
       worker: string | null
     }
     /** A tier, and what this node has in it. */
     Tier: {
-      /** Their bytes */
+      /** The total size of the packs, in bytes */
       bytes: number
       /**
-       * Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a request
+       * Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a
+       *     request
        * @default false
        */
       checksums: boolean
@@ -2833,17 +2918,20 @@ export interface components {
       folder: string
       /** The tier's name */
       name: string
-      /** Its CAR objects */
+      /** The number of packs (CAR objects) in the folder */
       packs: number
-      /** The profile in that file, or else in the node's `~/.aws/credentials` */
+      /** The profile in the credentials file, or else in the node's `~/.aws/credentials` */
       profile: string | null
       /** The URL of an HTTP proxy */
       proxy: string | null
       /** The bucket's region; null for `us-east-1`, and in a request for the default of `tier add` */
       region: string | null
-      /** Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it, and `none` removes it */
+      /**
+       * Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it,
+       *     and `none` removes it
+       */
       sse: string | null
-      /** The KMS key for it; in a request null keeps it, and `none` removes it */
+      /** The KMS key for server-side encryption; in a request null keeps it, and `none` removes it */
       sse_kms_key: string | null
       /** The storage class of new packs; in a request null keeps it, and `none` removes it */
       storage_class: string | null
@@ -2871,7 +2959,7 @@ export interface components {
     }
     /** The result of a check. */
     TierCheck: {
-      /** The kept content that has blocks in them */
+      /** The retained content that has blocks in damaged packs */
       affected: components['schemas']['Incomplete'][]
       /** The packs whose blocks count as absent */
       damaged: components['schemas']['DamagedPack'][]
@@ -2879,11 +2967,11 @@ export interface components {
       packs: number
       /** Why a tier could not be checked or repaired */
       problems: string[]
-      /** Their bytes */
+      /** Total size of the hashed packs in bytes */
       read_bytes: number
       /** Packs whose blocks were hashed */
       read_packs: number
-      /** What the check has repaired */
+      /** The repairs that the check made */
       repaired: string[]
       /** S3 requests of the node during the check */
       requests: number
@@ -2897,7 +2985,7 @@ export interface components {
     TierRecovery: {
       /** Blocks that this node lacked */
       blocks: number
-      /** Their bytes */
+      /** Total size of those blocks in bytes */
       bytes: number
       /** Why objects were skipped */
       damaged: string[]
@@ -2911,7 +2999,7 @@ export interface components {
        */
       is_list_outdated: boolean
       /**
-       * What the incomplete pins lack
+       * The missing content of each incomplete pin
        * @default []
        */
       missing: components['schemas']['Incomplete'][]
@@ -2929,7 +3017,7 @@ export interface components {
       alerts: components['schemas']['TierAlert'][]
       /** Blocks in tiers */
       archived_blocks: number
-      /** Their bytes */
+      /** Total size of the blocks in tiers in bytes */
       archived_bytes: number
       /**
        * The roots of the pins that a recovery has left incomplete
@@ -2938,7 +3026,7 @@ export interface components {
       incomplete: string[]
       /** Blocks on the disk */
       local_blocks: number
-      /** Their bytes */
+      /** Total size of the blocks on the disk in bytes */
       local_bytes: number
       /**
        * Blocks in missing or damaged packs
@@ -2952,9 +3040,9 @@ export interface components {
     TokenReply: {
       /** ID of the cluster */
       cluster: string
-      /** When it expires, in milliseconds since 1970 */
+      /** Expiry time, in milliseconds since 1970 */
       expires_ms: number
-      /** Role that it admits to: `master`, `worker` or `leecher` */
+      /** Role that the token grants: `master`, `worker` or `leecher` */
       role: string
       /** The token, for `daemon --token` */
       token: string
@@ -2965,7 +3053,7 @@ export interface components {
       tokens: components['schemas']['ListedToken'][]
     }
     UncollectedMember: {
-      /** Why it has not collected garbage */
+      /** Why garbage collection failed */
       error: string
       /** Peer ID of the member */
       peer: string
@@ -2982,7 +3070,7 @@ export interface components {
       import: components['schemas']['ImportTerms']
       /** Whether the node is a master or a worker */
       member: boolean
-      /** If the content would pass through in parts: the most bytes that the cluster can keep */
+      /** Bytes that the cluster can still store, if the content would be streamed to it in parts */
       room: number | null
     }
     /** The bytes that the cluster keeps. */
@@ -3014,7 +3102,7 @@ export interface components {
        */
       Progress: number
     }
-    /** `version`. */
+    /** The reply of `version`. */
     VersionReply: {
       /** Empty. */
       Commit: string
@@ -3047,7 +3135,7 @@ export interface components {
        */
       asked: number
       /**
-       * Number of blocks that it waits for.
+       * Number of blocks that the walk is waiting for.
        * @default 0
        */
       blocks: number
@@ -3057,7 +3145,7 @@ export interface components {
        */
       cid: string
       /**
-       * Bytes of that block that have arrived so far.
+       * Bytes of the block `cid` that have arrived so far.
        * @default 0
        */
       coming: number
@@ -3067,7 +3155,7 @@ export interface components {
        */
       providers: number
       /**
-       * Peers of those that replied that they do not have a block.
+       * How many of those peers replied that they do not have a block.
        * @default 0
        */
       refused: number
@@ -3095,7 +3183,7 @@ export interface components {
        */
       waits: components['schemas']['WaitReply'][]
     }
-    /** What keeps a CID. */
+    /** The holds that keep a CID. */
     WhyReply: {
       /** The CID */
       cid: string
@@ -3105,39 +3193,39 @@ export interface components {
       gaps: string[]
       /** The holds of this node */
       node: components['schemas']['NodeHold'][]
-      /** Whether this node stores its block */
+      /** Whether this node stores the CID's block */
       stored: boolean
     }
-    /** A worker's CPython, as far as it decides which wheels fit. */
+    /** The properties of a worker's CPython that determine which wheels it can use. */
     WorkerPython: {
       /** Architecture and C library as uv names them, such as `x86_64-manylinux_2_36`. */
       platform: string
       /** Major, minor and patch number. */
       version: number[]
     }
-    /** The Pythons of the workers that would run this node's programs. */
+    /** The Python interpreters on the workers that would run this node's programs. */
     WorkerPythons: {
       /** The oldest patch release of each kind, by the name of its environment in a bundle. */
       pythons: {
         [key: string]: components['schemas']['WorkerPython']
       }
     }
-    /** A worker of the API. */
+    /** An acceptor of the API. */
     WorkerStatus: {
-      /** Open connections that it has accepted since then */
+      /** Open connections accepted since the last restart */
       active_connections: number
-      /** Requests on them whose response has not ended */
+      /** Requests on those connections whose response has not ended */
       active_requests: number
-      /** Whether it accepts connections */
+      /** Whether the acceptor takes connections */
       alive: boolean
-      /** Number of the worker, from 0 */
+      /** Index of the acceptor, from 0 */
       id: number
-      /** How often it was restarted */
+      /** How many times the acceptor was restarted */
       restarts: number
-      /** Requests that it has answered */
+      /** Requests answered since the daemon's start */
       total_requests: number
     }
-    /** The workers of the API. */
+    /** The API's acceptors. */
     Workers: {
       process: components['schemas']['Process']
       workers: components['schemas']['WorkerStatus'][]
@@ -3162,9 +3250,9 @@ export interface components {
       'POST /api/benchmark': {
         request: {
           query?: {
-            /** Replaces that of the body */
+            /** Overrides `duration` in the body */
             duration?: string
-            /** Replaces that of the body */
+            /** Overrides `workers` in the body */
             workers?: number
           }
           /** How long and how concurrently to measure. */
@@ -3241,11 +3329,11 @@ export interface components {
             trickle?: boolean
             /** Put small blocks into their CIDs */
             inline?: boolean
-            /** Most bytes of such a block */
+            /** Maximum size of an inlined block in bytes */
             'inline-limit'?: number
-            /** Most links in a node of a file */
+            /** Maximum number of links in a file node */
             'max-file-links'?: number
-            /** Most entries of a directory before it is sharded */
+            /** Maximum number of entries in a directory before it is sharded */
             'max-directory-links'?: number
             /** Width of a sharded directory */
             'max-hamt-fanout'?: number
@@ -3259,7 +3347,7 @@ export interface components {
             mode?: string
             /** Modification time to store, in seconds since 1970 */
             mtime?: number
-            /** Its nanoseconds */
+            /** Nanoseconds of `mtime` */
             'mtime-nsecs'?: number
             /** Time limit of the whole request */
             timeout?: string
@@ -3327,7 +3415,7 @@ export interface components {
       'POST /api/v0/bitswap/wantlist': {
         request: {
           query?: {
-            /** Those that this peer wants */
+            /** Show this peer's wantlist instead */
             peer?: string
             /** Time limit of the whole request */
             timeout?: string
@@ -3532,7 +3620,7 @@ export interface components {
             arg: string[]
             /** First byte */
             offset?: number
-            /** Most bytes */
+            /** Maximum number of bytes */
             length?: number
             /** Time limit of the whole request */
             timeout?: string
@@ -3681,9 +3769,9 @@ export interface components {
             arg: string[]
             /** Number of copies; by default that of the cluster's settings */
             replication?: number
-            /** Their minimum */
+            /** Minimum number of copies */
             'replication-min'?: number
-            /** Their maximum */
+            /** Maximum number of copies */
             'replication-max'?: number
             /** Time limit of the whole request */
             timeout?: string
@@ -3719,7 +3807,7 @@ export interface components {
       'POST /api/v0/cluster/pins': {
         request: {
           query?: {
-            /** `next` of the page before */
+            /** `next` of the previous page */
             after?: string
             /** Time limit of the whole request */
             timeout?: string
@@ -3739,7 +3827,7 @@ export interface components {
           query?: {
             /** CIDs or paths; without any, a page of all pins */
             arg?: string[]
-            /** `next` of the page before */
+            /** `next` of the previous page */
             after?: string
             /** Time limit of the whole request */
             timeout?: string
@@ -3791,7 +3879,7 @@ export interface components {
         }
         json: components['schemas']['ConfigField']
       }
-      /** The settings that Kubo has keys for */
+      /** Show the settings that Kubo has keys for */
       'POST /api/v0/config/show': {
         request: {
           query?: {
@@ -4111,7 +4199,7 @@ export interface components {
             arg: string
             /** First byte */
             offset?: number
-            /** Most bytes */
+            /** Maximum number of bytes */
             count?: number
             /** Time limit of the whole request */
             timeout?: string
@@ -4174,7 +4262,7 @@ export interface components {
             arg: string
             /** Modification time in seconds since 1970 */
             mtime?: number
-            /** Its nanoseconds */
+            /** Nanoseconds of `mtime` */
             'mtime-nsecs'?: number
             /** Time limit of the whole request */
             timeout?: string
@@ -4196,7 +4284,7 @@ export interface components {
             arg: string
             /** First byte */
             offset?: number
-            /** Most bytes */
+            /** Maximum number of bytes */
             count?: number
             /** Create the file if it is missing */
             create?: boolean
@@ -4271,14 +4359,14 @@ export interface components {
         }
         json: components['schemas']['IdReply']
       }
-      /** Make a key */
+      /** Generate a key */
       'POST /api/v0/key/gen': {
         request: {
           query: {
-            /** Its name */
+            /** The key's name */
             arg: string
             /**
-             * Its algorithm
+             * The key's algorithm
              * @enum {string}
              */
             type?: 'ed25519' | 'secp256k1' | 'rsa'
@@ -4302,7 +4390,7 @@ export interface components {
       'POST /api/v0/key/import': {
         request: {
           query: {
-            /** Its name */
+            /** The key's name */
             arg: string
             /** Multibase of IDs, or b58mh; by default base36 */
             'ipns-base'?: string
@@ -4380,7 +4468,7 @@ export interface components {
       'POST /api/v0/key/rm': {
         request: {
           query: {
-            /** Their names */
+            /** The keys' names */
             arg: string[]
             /** Multibase of IDs, or b58mh; by default base36 */
             'ipns-base'?: string
@@ -4600,7 +4688,7 @@ export interface components {
       'POST /api/v0/name/inspect': {
         request: {
           query?: {
-            /** The name to verify it against */
+            /** The name to verify the record against */
             verify?: string
             /** Add a hex dump; by default true */
             dump?: boolean
@@ -4628,9 +4716,9 @@ export interface components {
             resolve?: boolean
             /** How long the record is valid; by default 48h */
             lifetime?: string
-            /** How long readers cache it; by default 5m */
+            /** How long resolvers cache the record; by default 5m */
             ttl?: string
-            /** Its sequence number, above the current one */
+            /** The record's sequence number, above the current one */
             sequence?: number
             /** Add the fields for old nodes; by default true */
             v1compat?: boolean
@@ -4652,7 +4740,7 @@ export interface components {
       'POST /api/v0/name/put': {
         request: {
           query: {
-            /** Its name */
+            /** The record's name */
             arg: string
             /** Time limit of the whole request */
             timeout?: string
@@ -4674,7 +4762,7 @@ export interface components {
             arg?: string
             /** Follow names that point to names; by default true */
             recursive?: boolean
-            /** Look it up anew */
+            /** Bypass the cache */
             nocache?: boolean
             /** Time limit of the lookup */
             'dht-timeout'?: string
@@ -4727,7 +4815,7 @@ export interface components {
              * @enum {string}
              */
             type?: 'all' | 'recursive' | 'direct' | 'indirect'
-            /** Include their names */
+            /** Include the pins' names */
             names?: boolean
             /** Only pins whose names contain this */
             name?: string
@@ -4824,7 +4912,7 @@ export interface components {
       'POST /api/v0/pin/remote/service/add': {
         request: {
           query: {
-            /** Its name, endpoint and key */
+            /** The service's name, endpoint and key */
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
@@ -4842,7 +4930,7 @@ export interface components {
       'POST /api/v0/pin/remote/service/ls': {
         request: {
           query?: {
-            /** Ask each for its numbers of pins */
+            /** Ask each service for its pin counts */
             stat?: boolean
             /** Time limit of the whole request */
             timeout?: string
@@ -4860,7 +4948,7 @@ export interface components {
       'POST /api/v0/pin/remote/service/rm': {
         request: {
           query: {
-            /** Its name */
+            /** The service's name */
             arg: string
             /** Time limit of the whole request */
             timeout?: string
@@ -5224,7 +5312,7 @@ export interface components {
           query: {
             /** The CID */
             arg: string
-            /** Most providers; 20 by default */
+            /** Maximum number of providers; 20 by default */
             'num-providers'?: number
             /** Time limit of the whole request */
             timeout?: string
@@ -5344,13 +5432,13 @@ export interface components {
         }
         json: components['schemas']['StatReply2']
       }
-      /** Bytes exchanged with peers, and their rates */
+      /** Show the bytes exchanged with peers, and their rates */
       'POST /api/v0/stats/bw': {
         request: {
           query?: {
-            /** Only those of this peer */
+            /** Only the traffic with this peer */
             peer?: string
-            /** Only those of this protocol */
+            /** Only the traffic of this protocol */
             proto?: string
             /** Send a line at every interval, without end */
             poll?: boolean
@@ -5368,7 +5456,7 @@ export interface components {
         }
         line: components['schemas']['BandwidthLine']
       }
-      /** The routing tables of the DHTs */
+      /** Show the routing tables of the DHTs */
       'POST /api/v0/stats/dht': {
         request: {
           query?: {
@@ -5708,19 +5796,19 @@ export interface components {
         request: {
           /** A token to create. */
           body: {
-            /** Whether every member of the cluster accepts it; only masters create such tokens */
+            /** Whether every member of the cluster accepts the token; only masters create such tokens */
             cluster?: boolean
-            /** Most bytes of those pins; unlimited by default */
+            /** Maximum total size of those pins in bytes; unlimited by default */
             max_bytes?: number | null
-            /** Most pins that it may hold by the Pinning Service API; unlimited by default */
+            /** Maximum number of pins through the Pinning Service API; unlimited by default */
             max_pins?: number | null
-            /** Its name, for lists and the audit log */
+            /** The token's name, for lists and the audit log */
             name: string
-            /** Most requests a second; by default the setting `api.rate_limit` */
+            /** Maximum requests per second; by default the setting `api.rate_limit` */
             rate_limit?: number | null
-            /** Its permissions */
+            /** The token's permissions */
             scopes: ('read' | 'write' | 'tasks' | 'pinning' | 'admin')[]
-            /** Its lifetime; unlimited by default */
+            /** The token's lifetime; unlimited by default */
             ttl_seconds?: number | null
           }
         }
@@ -5731,7 +5819,7 @@ export interface components {
         request: {
           /** A token to revoke. */
           body: {
-            /** Its name, or its secret */
+            /** The token's name or secret */
             name: string
           }
         }
@@ -5773,7 +5861,7 @@ export interface components {
           body: {
             /** The setting's name. */
             key: string
-            /** Its new value. */
+            /** The new value. */
             value: string
           }
         }
@@ -5791,7 +5879,7 @@ export interface components {
           body: {
             /** The setting's name. */
             key: string
-            /** Its new value. */
+            /** The new value. */
             value: string
           }
         }
@@ -5826,7 +5914,7 @@ export interface components {
         request: {
           /** The request body of the routes that name a member. */
           body: {
-            /** Its name, peer id or node id. */
+            /** The member's name, peer id or node id. */
             member: string
           }
         }
@@ -5862,7 +5950,8 @@ export interface components {
           /** The request body of `POST /api/v1/cluster/leave`. */
           body: {
             /**
-             * Whether it may be the only master, which ends the cluster, have the only copy of a pin, or be a worker without a leader.
+             * Leave even as the only master (which ends the cluster), with the only copy of a pin, or as a
+             *     worker without a leader.
              * @default false
              */
             force?: boolean
@@ -5880,7 +5969,7 @@ export interface components {
         request: {
           body: {
             /**
-             * Whether their disks will be lost too
+             * Whether the members' disks will be lost too
              * @default false
              */
             destroy?: boolean
@@ -5901,7 +5990,7 @@ export interface components {
           query?: {
             /** Reply with `pins` too; the next five parameters imply it */
             details?: boolean
-            /** Only pins with this name; `START*` for all that begin so, sorted by name */
+            /** Only pins with this name; `PREFIX*` matches by prefix and sorts by name */
             name?: string
             /** Only pins with this `KEY=VALUE`; the value may end with `*`; may be repeated */
             label?: string
@@ -5909,7 +5998,7 @@ export interface components {
             owner?: string
             /** Only pins that expire within this time */
             expires_within?: string
-            /** The most pins in the page, up to 2,000 */
+            /** Page size, up to 2,000 */
             limit?: number
             /** `next` of the previous page */
             after?: string
@@ -5931,7 +6020,7 @@ export interface components {
             cids: string[]
             /** The number of copies of added pins; without it they follow the cluster's settings. */
             copies?: number | null
-            /** Remove them after this time, such as `30d`; without it they stay. */
+            /** Remove the pins after this time, such as `30d`; by default they never expire. */
             expire_in?: string | null
             /** `cids` are `/ipns/` paths, and the pins move with their names. */
             follow?: boolean | null
@@ -5939,13 +6028,13 @@ export interface components {
             labels?: {
               [key: string]: string
             } | null
-            /** Their maximum. */
+            /** The maximum number of copies. */
             max_copies?: number | null
-            /** Their minimum. */
+            /** The minimum number of copies. */
             min_copies?: number | null
-            /** Their name. An existing pin keeps its own unless one is given; an empty one removes it. */
+            /** The pins' name. An existing pin keeps its own unless one is given; an empty one removes it. */
             name?: string | null
-            /** Pin for this owner, apart from users and other owners. */
+            /** Pin for this owner, independently of users and other owners. */
             owner?: string | null
           }
         }
@@ -5987,9 +6076,9 @@ export interface components {
             cids: string[]
             /** The number of copies of added pins; without it they follow the cluster's settings. */
             copies?: number | null
-            /** Their maximum. */
+            /** The maximum number of copies. */
             max_copies?: number | null
-            /** Their minimum. */
+            /** The minimum number of copies. */
             min_copies?: number | null
             /** Remove only the pins with this name; empty for those without one. */
             name?: string | null
@@ -6021,7 +6110,7 @@ export interface components {
             name?: string | null
             /** The pin's owner, if it has one. */
             owner?: string | null
-            /** The root that takes its place. */
+            /** The new root. */
             to: string
           }
         }
@@ -6033,7 +6122,7 @@ export interface components {
           /** The request body of `POST /api/v1/cluster/remove`. */
           body: {
             /**
-             * Whether it may have the only copy of a pin.
+             * Remove the member even if it has the only copy of a pin.
              * @default false
              */
             force?: boolean
@@ -6055,7 +6144,7 @@ export interface components {
           body: {
             /** The member's name, peer id or node id. */
             member: string
-            /** Its new role. */
+            /** The new role. */
             role: 'master' | 'worker' | 'leecher'
           }
         }
@@ -6112,12 +6201,12 @@ export interface components {
         }
         json: components['schemas']['LeaderReply']
       }
-      /** End the draining of a member */
+      /** Stop draining a member */
       'POST /api/v2/cluster/undrain': {
         request: {
           /** The request body of the routes that name a member. */
           body: {
-            /** Its name, peer id or node id. */
+            /** The member's name, peer id or node id. */
             member: string
           }
         }
@@ -6198,7 +6287,7 @@ export interface components {
       'GET /api/v2/history': {
         request: {
           query?: {
-            /** `time_ms` of a sample, to get only later ones. Any other time gives all */
+            /** Return only samples after the one with this `time_ms`; all if there is no such sample */
             after?: number
           }
         }
@@ -6215,7 +6304,7 @@ export interface components {
             state?: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled'
             /** `next` of the previous page */
             after?: string
-            /** Jobs of a page, 100 at most */
+            /** Page size, up to 100 */
             limit?: number
           }
         }
@@ -6231,7 +6320,8 @@ export interface components {
           /** The description of a job. */
           body: {
             /**
-             * Entries for each task; by default as many as make about 100 tasks, and fewer where they are large.
+             * Entries per task. The default aims for about 100 tasks, with fewer entries where they are
+             *     large.
              * @default null
              */
             chunk?: number | null
@@ -6244,7 +6334,7 @@ export interface components {
              * @default
              */
             kind?: string
-            /** Its name in lists; by default that of its first stage. */
+            /** Name of the job. Defaults to the name of its first stage. */
             name?: string | null
             /**
              * CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
@@ -6252,7 +6342,8 @@ export interface components {
              */
             over?: string
             /**
-             * Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
+             * Maximum number of concurrent tasks; 0 runs them on this node alone. The default is 256, or
+             *     more while tasks are short.
              * @default null
              */
             parallel?: number | null
@@ -6270,27 +6361,42 @@ export interface components {
             priority?: number
             /** CID of a program to run, instead of `kind`. */
             program?: string | null
-            /** `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task completes. */
+            /**
+             * `dataset:NAME` or `model:NAME` to push the result to, as a new version, if every task
+             *     completes.
+             */
             push?: string | null
-            /** A last stage, written as in `then`, whose only task gets all results of the one before. */
+            /**
+             * A final stage, written as in `then`, whose single task gets all results of the previous
+             *     stage.
+             */
             reduce?: string | null
             /** Runs every task, and replaces the results that later jobs reuse. */
             refresh?: boolean
-            /** How often a failed task is repeated. */
+            /** Number of times to retry a failed task. */
             retries?: number
-            /** Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers. */
+            /**
+             * Whether to reuse results with the same handler, parameters and input. On by default for
+             *     deterministic handlers.
+             */
             reuse?: boolean | null
-            /** What that version was made from: references or CIDs; by default the job's inputs and programs. */
+            /**
+             * Sources of the pushed version, as references or CIDs. Defaults to the job's inputs and
+             *     programs.
+             */
             sources?: string[]
-            /** Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result. */
+            /**
+             * Stages with their own settings, instead of `kind`, `program`, `then` and `reduce`. The last
+             *     stage produces the job's result.
+             */
             stages?: {
               /**
-               * Earlier stages that have to complete first, besides those that it reads.
+               * Earlier stages that must complete first, in addition to those that this stage reads.
                * @default []
                */
               after?: string[]
               /**
-               * Entries for each task.
+               * Entries per task.
                * @default null
                */
               chunk?: number | null
@@ -6310,22 +6416,22 @@ export interface components {
                */
               kind?: string
               /**
-               * Its name, by which later stages use its results; by default its kind.
+               * Name by which later stages refer to this stage's results. Defaults to its kind.
                * @default null
                */
               name?: string | null
               /**
-               * Requirements for the machines that run its tasks.
+               * Requirements for the machines that run the stage's tasks.
                * @default []
                */
               needs?: string[]
               /**
-               * `input`, an earlier stage or a CID, or a path below one; by default the stage before.
+               * `input`, an earlier stage or a CID, or a path below one. Defaults to the previous stage.
                * @default null
                */
               over?: string | null
               /**
-               * Parameters of its tasks, besides the job's.
+               * Task parameters, in addition to the job's.
                * @default {}
                */
               params?: {
@@ -6342,12 +6448,12 @@ export interface components {
                */
               reduce?: boolean
               /**
-               * How often a failed task is repeated.
+               * Number of times to retry a failed task.
                * @default null
                */
               retries?: number | null
               /**
-               * The pause before that, such as `30s`; a second by default.
+               * Delay before a retry, such as `30s`. Defaults to one second.
                * @default null
                */
               retry_delay?: string | null
@@ -6357,7 +6463,7 @@ export interface components {
                */
               reuse?: boolean | null
               /**
-               * Further entries of every task's input by their names, each written as `over`.
+               * Additional entries for every task's input, by name. Values have the same syntax as `over`.
                * @default {}
                */
               with?: {
@@ -6365,12 +6471,13 @@ export interface components {
               }
             }[]
             /**
-             * Later stages, each of which runs over the results of the one before: kinds, or programs as `/ipfs/CID`.
+             * Later stages, each of which runs over the previous stage's results: task kinds, or programs
+             *     as `/ipfs/CID`.
              * @default []
              */
             then?: string[]
             /**
-             * Further entries of every task's input by their names, each written as `over`.
+             * Additional entries for every task's input, by name. Values have the same syntax as `over`.
              * @default {}
              */
             with?: {
@@ -6421,7 +6528,7 @@ export interface components {
             /** How the program is started. */
             manifest: {
               /**
-               * Its arguments.
+               * The program's arguments.
                * @default []
                */
               args?: string[]
@@ -6431,14 +6538,14 @@ export interface components {
                */
               entry?: string
               /**
-               * Its environment variables.
+               * The program's environment variables.
                * @default {}
                */
               env?: {
                 [key: string]: string
               }
               /**
-               * Whether the worker's Python runs it, whatever its first line says.
+               * Whether to run the file with the worker's Python, ignoring its `#!` line.
                * @default false
                */
               python?: boolean
@@ -6447,7 +6554,7 @@ export interface components {
         }
         json: components['schemas']['PackedBundle']
       }
-      /** List the Pythons of the workers, for a job's libraries */
+      /** List the workers' Python versions, for a job's libraries */
       'GET /api/v2/jobs/pythons': {
         request: {
           query?: {
@@ -6457,7 +6564,7 @@ export interface components {
         }
         json: components['schemas']['WorkerPythons']
       }
-      /** Run what is missing of a failed or cancelled job */
+      /** Run the remaining tasks of a failed or cancelled job */
       'POST /api/v2/jobs/retry': {
         request: {
           query: {
@@ -6485,7 +6592,7 @@ export interface components {
           query: {
             /** The job's ID */
             id: string
-            /** How long to wait for its end, 20,000 at most */
+            /** How long to wait for the job to end, up to 20,000 */
             wait_ms?: number
           }
         }
@@ -6495,13 +6602,14 @@ export interface components {
       'POST /api/v2/jobs/submit': {
         request: {
           query?: {
-            /** Any text; a later request with the same key on this node names the same job */
+            /** Idempotency key: a later request to this node with the same key returns the same job */
             key?: string
           }
           /** The description of a job. */
           body: {
             /**
-             * Entries for each task; by default as many as make about 100 tasks, and fewer where they are large.
+             * Entries per task. The default aims for about 100 tasks, with fewer entries where they are
+             *     large.
              * @default null
              */
             chunk?: number | null
@@ -6514,7 +6622,7 @@ export interface components {
              * @default
              */
             kind?: string
-            /** Its name in lists; by default that of its first stage. */
+            /** Name of the job. Defaults to the name of its first stage. */
             name?: string | null
             /**
              * CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
@@ -6522,7 +6630,8 @@ export interface components {
              */
             over?: string
             /**
-             * Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
+             * Maximum number of concurrent tasks; 0 runs them on this node alone. The default is 256, or
+             *     more while tasks are short.
              * @default null
              */
             parallel?: number | null
@@ -6540,27 +6649,42 @@ export interface components {
             priority?: number
             /** CID of a program to run, instead of `kind`. */
             program?: string | null
-            /** `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task completes. */
+            /**
+             * `dataset:NAME` or `model:NAME` to push the result to, as a new version, if every task
+             *     completes.
+             */
             push?: string | null
-            /** A last stage, written as in `then`, whose only task gets all results of the one before. */
+            /**
+             * A final stage, written as in `then`, whose single task gets all results of the previous
+             *     stage.
+             */
             reduce?: string | null
             /** Runs every task, and replaces the results that later jobs reuse. */
             refresh?: boolean
-            /** How often a failed task is repeated. */
+            /** Number of times to retry a failed task. */
             retries?: number
-            /** Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers. */
+            /**
+             * Whether to reuse results with the same handler, parameters and input. On by default for
+             *     deterministic handlers.
+             */
             reuse?: boolean | null
-            /** What that version was made from: references or CIDs; by default the job's inputs and programs. */
+            /**
+             * Sources of the pushed version, as references or CIDs. Defaults to the job's inputs and
+             *     programs.
+             */
             sources?: string[]
-            /** Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result. */
+            /**
+             * Stages with their own settings, instead of `kind`, `program`, `then` and `reduce`. The last
+             *     stage produces the job's result.
+             */
             stages?: {
               /**
-               * Earlier stages that have to complete first, besides those that it reads.
+               * Earlier stages that must complete first, in addition to those that this stage reads.
                * @default []
                */
               after?: string[]
               /**
-               * Entries for each task.
+               * Entries per task.
                * @default null
                */
               chunk?: number | null
@@ -6580,22 +6704,22 @@ export interface components {
                */
               kind?: string
               /**
-               * Its name, by which later stages use its results; by default its kind.
+               * Name by which later stages refer to this stage's results. Defaults to its kind.
                * @default null
                */
               name?: string | null
               /**
-               * Requirements for the machines that run its tasks.
+               * Requirements for the machines that run the stage's tasks.
                * @default []
                */
               needs?: string[]
               /**
-               * `input`, an earlier stage or a CID, or a path below one; by default the stage before.
+               * `input`, an earlier stage or a CID, or a path below one. Defaults to the previous stage.
                * @default null
                */
               over?: string | null
               /**
-               * Parameters of its tasks, besides the job's.
+               * Task parameters, in addition to the job's.
                * @default {}
                */
               params?: {
@@ -6612,12 +6736,12 @@ export interface components {
                */
               reduce?: boolean
               /**
-               * How often a failed task is repeated.
+               * Number of times to retry a failed task.
                * @default null
                */
               retries?: number | null
               /**
-               * The pause before that, such as `30s`; a second by default.
+               * Delay before a retry, such as `30s`. Defaults to one second.
                * @default null
                */
               retry_delay?: string | null
@@ -6627,7 +6751,7 @@ export interface components {
                */
               reuse?: boolean | null
               /**
-               * Further entries of every task's input by their names, each written as `over`.
+               * Additional entries for every task's input, by name. Values have the same syntax as `over`.
                * @default {}
                */
               with?: {
@@ -6635,12 +6759,13 @@ export interface components {
               }
             }[]
             /**
-             * Later stages, each of which runs over the results of the one before: kinds, or programs as `/ipfs/CID`.
+             * Later stages, each of which runs over the previous stage's results: task kinds, or programs
+             *     as `/ipfs/CID`.
              * @default []
              */
             then?: string[]
             /**
-             * Further entries of every task's input by their names, each written as `over`.
+             * Additional entries for every task's input, by name. Values have the same syntax as `over`.
              * @default {}
              */
             with?: {
@@ -6663,7 +6788,7 @@ export interface components {
             state?: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled' | 'split' | 'retried'
             /** `next` of the previous page */
             after?: number
-            /** Tasks of a page, 1,000 at most */
+            /** Page size, up to 1,000 */
             limit?: number
           }
         }
@@ -6687,12 +6812,12 @@ export interface components {
             /** The records */
             records: {
               /**
-               * Peer ID of its author; ignored in a request
+               * Peer ID of the record's author; ignored in a request
                * @default null
                */
               author?: string | null
               /**
-               * CID that it is about
+               * CID that the record describes
                * @default
                */
               cid?: string
@@ -6702,7 +6827,7 @@ export interface components {
                */
               creator?: string | null
               /**
-               * CIDs that it was made from
+               * CIDs that the content was derived from
                * @default []
                */
               derived_from?: string[]
@@ -6712,7 +6837,7 @@ export interface components {
                */
               description?: string | null
               /**
-               * Where copies were when it was written: peer IDs or URLs
+               * Locations of copies when the record was written: peer IDs or URLs
                * @default []
                */
               locations?: string[]
@@ -6722,7 +6847,7 @@ export interface components {
                */
               name?: string | null
               /**
-               * Other properties by name: texts, whole numbers, true and false
+               * Other properties by name: strings, integers and booleans
                * @default {}
                */
               properties?: unknown
@@ -6737,7 +6862,7 @@ export interface components {
                */
               tags?: string[]
               /**
-               * When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+               * When the record was written, as `2026-12-31T10:00:00Z`; ignored in a request
                * @default null
                */
               time?: string | null
@@ -6774,12 +6899,12 @@ export interface components {
             /** The records */
             records: {
               /**
-               * Peer ID of its author; ignored in a request
+               * Peer ID of the record's author; ignored in a request
                * @default null
                */
               author?: string | null
               /**
-               * CID that it is about
+               * CID that the record describes
                * @default
                */
               cid?: string
@@ -6789,7 +6914,7 @@ export interface components {
                */
               creator?: string | null
               /**
-               * CIDs that it was made from
+               * CIDs that the content was derived from
                * @default []
                */
               derived_from?: string[]
@@ -6799,7 +6924,7 @@ export interface components {
                */
               description?: string | null
               /**
-               * Where copies were when it was written: peer IDs or URLs
+               * Locations of copies when the record was written: peer IDs or URLs
                * @default []
                */
               locations?: string[]
@@ -6809,7 +6934,7 @@ export interface components {
                */
               name?: string | null
               /**
-               * Other properties by name: texts, whole numbers, true and false
+               * Other properties by name: strings, integers and booleans
                * @default {}
                */
               properties?: unknown
@@ -6824,7 +6949,7 @@ export interface components {
                */
               tags?: string[]
               /**
-               * When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+               * When the record was written, as `2026-12-31T10:00:00Z`; ignored in a request
                * @default null
                */
               time?: string | null
@@ -6863,7 +6988,7 @@ export interface components {
             q?: string
             /** Order of the records, as in `meta query` */
             order?: string
-            /** Most records */
+            /** Maximum number of records */
             limit?: number
           }
         }
@@ -6893,12 +7018,12 @@ export interface components {
       /** Ban a peer */
       'POST /api/v2/peers/ban': {
         request: {
-          /** A peer to ban, or not any more. */
+          /** A peer to ban or unban. */
           body: {
-            /** Its ID. */
+            /** The peer's ID. */
             peer: string
             /**
-             * How long; a day unless given.
+             * Duration of the ban; a day by default.
              * @default null
              */
             seconds?: number | null
@@ -6914,12 +7039,12 @@ export interface components {
       /** End a ban */
       'POST /api/v2/peers/unban': {
         request: {
-          /** A peer to ban, or not any more. */
+          /** A peer to ban or unban. */
           body: {
-            /** Its ID. */
+            /** The peer's ID. */
             peer: string
             /**
-             * How long; a day unless given.
+             * Duration of the ban; a day by default.
              * @default null
              */
             seconds?: number | null
@@ -6933,7 +7058,7 @@ export interface components {
           query?: {
             /** `next` of the previous page */
             after?: string
-            /** Most pins, from 1 to 1,000; 100 by default */
+            /** Page size, from 1 to 1,000; 100 by default */
             limit?: number
           }
         }
@@ -6950,18 +7075,18 @@ export interface components {
           /** A call of a plugin's method. */
           body: {
             /**
-             * Arguments by position
+             * Positional arguments
              * @default []
              */
             args?: unknown[]
             /**
-             * Arguments by name
+             * Keyword arguments
              * @default {}
              */
             kwargs?: {
               [key: string]: unknown
             }
-            /** One of its methods */
+            /** Name of the method */
             method: string
             /** The plugin's name */
             name: string
@@ -7039,7 +7164,7 @@ export interface components {
         request: {
           /** A new version. */
           body: {
-            /** CID or path of its folder or file */
+            /** CID or path of the version's folder or file */
             content: string
             /**
              * Datasets and models, which have separate names.
@@ -7051,11 +7176,11 @@ export interface components {
             /** The description of a new version. */
             version: {
               /**
-               * Aliases to move to it
+               * Aliases to point to the new version
                * @default []
                */
               aliases?: string[]
-              /** What has changed */
+              /** Description of the changes */
               message?: string | null
               /**
                * Measured numbers by name
@@ -7067,14 +7192,15 @@ export interface components {
               /** Name of the dataset or model */
               name: string
               /**
-               * Settings that it was made with, by name
+               * Parameters that the version was made with, by name
                * @default {}
                */
               params?: {
                 [key: string]: string
               }
               /**
-               * What it was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or CIDs
+               * Inputs that the version was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or
+               *     CIDs
                * @default []
                */
               sources?: string[]
@@ -7156,7 +7282,7 @@ export interface components {
         request: {
           /** The request body of `POST /api/v1/repo/import`. */
           body: {
-            /** The new directory for the imported files tree; absent, it becomes the root. */
+            /** The new directory for the imported files tree; by default the tree replaces the root. */
             files_to?: string | null
             /** The source. */
             from:
@@ -7204,9 +7330,9 @@ export interface components {
           }
           /** Files to read. */
           body: {
-            /** Their CIDs */
+            /** The files' CIDs */
             cids: string[]
-            /** CID of their folder, whose providers are asked for missing blocks */
+            /** CID of the folder, whose providers are asked for missing blocks */
             root: string
           }
         }
@@ -7269,7 +7395,7 @@ export interface components {
       /** Submit a task */
       'POST /api/v2/tasks': {
         request: {
-          /** The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a part of it. */
+          /** The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
             /**
              * Sends the task to a master instead of publishing it.
@@ -7293,14 +7419,20 @@ export interface components {
             params?: {
               [key: string]: string
             }
-            /** Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is left out. */
+            /**
+             * Each priority level moves the task ten turns forward in the queue. Older nodes know only 0,
+             *     which is omitted.
+             */
             priority?: number
             /**
              * Time limit for the receipt, in milliseconds.
              * @default null
              */
             timeout_ms?: number | null
-            /** How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies `direct`. */
+            /**
+             * How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies
+             *     `direct`.
+             */
             wait_ms?: number | null
           }
         }
@@ -7312,7 +7444,7 @@ export interface components {
           /** Tasks to submit together. */
           body: {
             /**
-             * Sends them to a master instead of publishing them.
+             * Sends the tasks to a master instead of publishing them.
              * @default false
              */
             direct?: boolean
@@ -7341,18 +7473,19 @@ export interface components {
                 [key: string]: string
               }
               /**
-               * Each step brings the task ten turns forward in the queue.
+               * Each priority level moves the task ten turns forward in the queue.
                * @default 0
                */
               priority?: number
             }[]
             /**
-             * Time limit for their acceptance, in milliseconds; it also sets their deadline, which is 1 to 24 hours.
+             * Time limit for accepting the tasks, in milliseconds; also sets their deadline, which is 1 to
+             *     24 hours.
              * @default null
              */
             timeout_ms?: number | null
             /**
-             * How long the reply waits for their ends, in milliseconds, at most 20,000.
+             * How long the reply waits for the tasks to end, in milliseconds, at most 20,000.
              * @default null
              */
             wait_ms?: number | null
@@ -7412,7 +7545,7 @@ export interface components {
       'POST /api/v2/tasks/retry': {
         request: {
           query?: {
-            /** A longer deadline than it had */
+            /** A longer deadline than the original task's */
             timeout?: string
           }
           /** The request body of the routes that name a task. */
@@ -7426,7 +7559,7 @@ export interface components {
       /** Run a task on this node, without a cluster */
       'POST /api/v2/tasks/run': {
         request: {
-          /** The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a part of it. */
+          /** The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
             /**
              * Sends the task to a master instead of publishing it.
@@ -7450,14 +7583,20 @@ export interface components {
             params?: {
               [key: string]: string
             }
-            /** Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is left out. */
+            /**
+             * Each priority level moves the task ten turns forward in the queue. Older nodes know only 0,
+             *     which is omitted.
+             */
             priority?: number
             /**
              * Time limit for the receipt, in milliseconds.
              * @default null
              */
             timeout_ms?: number | null
-            /** How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies `direct`. */
+            /**
+             * How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies
+             *     `direct`.
+             */
             wait_ms?: number | null
           }
         }
@@ -7500,7 +7639,8 @@ export interface components {
           /** An S3 bucket. */
           body: {
             /**
-             * Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a request
+             * Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a
+             *     request
              * @default false
              */
             checksums?: boolean
@@ -7510,15 +7650,18 @@ export interface components {
             endpoint?: string | null
             /** The tier's name */
             name: string
-            /** The profile in that file, or else in the node's `~/.aws/credentials` */
+            /** The profile in the credentials file, or else in the node's `~/.aws/credentials` */
             profile?: string | null
             /** The URL of an HTTP proxy */
             proxy?: string | null
             /** The bucket's region; null for `us-east-1`, and in a request for the default of `tier add` */
             region?: string | null
-            /** Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it, and `none` removes it */
+            /**
+             * Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it,
+             *     and `none` removes it
+             */
             sse?: string | null
-            /** The KMS key for it; in a request null keeps it, and `none` removes it */
+            /** The KMS key for server-side encryption; in a request null keeps it, and `none` removes it */
             sse_kms_key?: string | null
             /** The storage class of new packs; in a request null keeps it, and `none` removes it */
             storage_class?: string | null
@@ -7549,7 +7692,7 @@ export interface components {
              */
             all?: boolean
             /**
-             * Its roots
+             * The roots to move
              * @default []
              */
             cids?: string[]
@@ -7591,7 +7734,7 @@ export interface components {
         request: {
           /** A tier to remove. */
           body: {
-            /** Its name */
+            /** The tier's name */
             name: string
           }
         }
@@ -7608,7 +7751,7 @@ export interface components {
              */
             all?: boolean
             /**
-             * Its roots
+             * The roots to move
              * @default []
              */
             cids?: string[]
@@ -7635,7 +7778,7 @@ export interface components {
             /** The CID of its root */
             arg: string
           }
-          /** What an upload is for. */
+          /** The size and destination of an upload. */
           body: {
             /**
              * CID of an earlier upload of the same files
@@ -7648,32 +7791,32 @@ export interface components {
              */
             bytes?: number
             /**
-             * Whether it may go to the cluster without staying on this node
+             * Whether the content may go to the cluster without staying on this node
              * @default false
              */
             cluster?: boolean
             /**
-             * Number of copies there
+             * Number of copies in the cluster
              * @default null
              */
             copies?: number | null
             /**
-             * Their maximum
+             * Maximum number of copies
              * @default null
              */
             max_copies?: number | null
             /**
-             * Their minimum
+             * Minimum number of copies
              * @default null
              */
             min_copies?: number | null
             /**
-             * Name of its root, for `to-files`
+             * Name of the content's root, for `to-files`
              * @default
              */
             name?: string
             /**
-             * `dataset:NAME` or `model:NAME`, if it will be pushed
+             * `dataset:NAME` or `model:NAME`, if the content will be pushed
              * @default null
              */
             version_of?: string | null
@@ -7694,7 +7837,7 @@ export interface components {
       /** Ask how to build and send a DAG */
       'POST /api/v2/uploads/terms': {
         request: {
-          /** What an upload is for. */
+          /** The size and destination of an upload. */
           body: {
             /**
              * CID of an earlier upload of the same files
@@ -7707,32 +7850,32 @@ export interface components {
              */
             bytes?: number
             /**
-             * Whether it may go to the cluster without staying on this node
+             * Whether the content may go to the cluster without staying on this node
              * @default false
              */
             cluster?: boolean
             /**
-             * Number of copies there
+             * Number of copies in the cluster
              * @default null
              */
             copies?: number | null
             /**
-             * Their maximum
+             * Maximum number of copies
              * @default null
              */
             max_copies?: number | null
             /**
-             * Their minimum
+             * Minimum number of copies
              * @default null
              */
             min_copies?: number | null
             /**
-             * Name of its root, for `to-files`
+             * Name of the content's root, for `to-files`
              * @default
              */
             name?: string
             /**
-             * `dataset:NAME` or `model:NAME`, if it will be pushed
+             * `dataset:NAME` or `model:NAME`, if the content will be pushed
              * @default null
              */
             version_of?: string | null
@@ -7813,7 +7956,7 @@ export interface components {
         request: unknown
         json: components['schemas']['Ready']
       }
-      /** Check that a rollout may go on to the next member */
+      /** Check that a rollout may continue with the next member */
       'GET /settled': {
         request: unknown
         json: components['schemas']['Settled']
@@ -7823,7 +7966,7 @@ export interface components {
         request: unknown
         json: components['schemas']['DaemonStatus']
       }
-      /** List the workers of the API */
+      /** List the API's acceptors */
       'GET /workers': {
         request: unknown
         json: components['schemas']['Workers']
