@@ -363,6 +363,10 @@ pub fn decode_text(text: &str) -> Result<Cid, String> {
 
     let bytes = if ::cid::Version::is_v0_str(text) {
         id_text::decode_base58(text)?
+    } else if text.starts_with("Qm") {
+        return Err("a CID that starts with Qm has 46 characters".into());
+    } else if text.starts_with("dataset:") || text.starts_with("model:") {
+        return Err("`ipfs-kit dataset log NAME` or `model log NAME` shows a version's CID".into());
     } else {
         id_text::decode_multibase(text, Cid::MAX_TEXT_BYTES)?.1
     };

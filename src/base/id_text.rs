@@ -39,7 +39,10 @@ pub(crate) fn decode<T: IdText>(text: &str) -> Result<T, String> {
 /// Decodes a text of at most `max_bytes` that begins with the letter of its base.
 pub(crate) fn decode_multibase(text: &str, max_bytes: usize) -> Result<(Base, Vec<u8>), String> {
     check_length(text, max_bytes)?;
-    multibase::decode(text).map_err(|error| error.to_string())
+    multibase::decode(text).map_err(|error| match error {
+        multibase::Error::UnknownBase(prefix) => format!("unknown multibase prefix {prefix:?}"),
+        error => error.to_string(),
+    })
 }
 
 /// Decodes the bytes of a multihash in base58, such as a CID of version 0.

@@ -73,6 +73,15 @@ impl Cli {
                 .unwrap_or_else(|| Cli::read(last));
         }
 
+        if let Some(ContextValue::String(name)) = strict_error.get(ContextKind::InvalidSubcommand)
+            && name == "join"
+        {
+            let advice = "a node joins when it starts: `ipfs-kit daemon --join ADDR --token TOKEN`";
+            Cli::command()
+                .error(ErrorKind::InvalidSubcommand, advice)
+                .exit()
+        }
+
         if !matches!(
             strict_error.kind(),
             ErrorKind::TooManyValues | ErrorKind::UnknownArgument

@@ -10,8 +10,8 @@ use crate::base::{HasKind, Kind};
 pub enum ConfigError {
     /// The text is neither HOST:PORT nor a multiaddress.
     #[error(
-        "invalid address `{text}`: {reason}; expected HOST:PORT (127.0.0.1:5001) or a \
-         multiaddress (/ip4/127.0.0.1/tcp/5001)"
+        "invalid address `{text}`: {reason}; expected HOST:PORT or a multiaddress \
+         (/ip4/IP/tcp/PORT); the usual ports are 4001 for peers and 5001 for the API"
     )]
     Address {
         /// The input.

@@ -475,6 +475,10 @@ pub fn unknown(name: &str) -> String {
             .into();
     }
 
+    if crate::cluster::settings::own_keys().any(|key| key.name == name) {
+        return format!("`{name}` is a setting of the cluster; use `ipfs-kit cluster config`");
+    }
+
     let shown: String = name.chars().take(80).collect();
     match keys::nearest(name) {
         Some(nearest) => format!("there is no setting '{shown}'; did you mean '{nearest}'?"),

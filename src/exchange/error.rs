@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES};
+use crate::base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES, units::plural};
 
 /// Errors of fetching.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -11,8 +11,10 @@ pub enum ExchangeError {
     /// No peer delivered the block in time. Kubo's clients recognise a timeout by the last words of
     /// the message.
     #[error(
-        "{cid} was not found locally; asked {asked} connected peers ({refused} said they do not \
-         have it) and found {providers} providers within {} s (context deadline exceeded)",
+        "{cid} was not found locally; asked {} ({refused} said they do not have it) and found {} \
+         within {} s (context deadline exceeded)",
+        plural(asked, "connected peer"),
+        plural(providers, "provider"),
         waited.as_secs_f64().round()
     )]
     NotFound {

@@ -231,7 +231,7 @@ async fn a_missing_block_times_out_with_a_reason_and_arrives_once_stored() {
         "{error}"
     );
     assert!(
-        error.to_string().contains("asked 1 connected peers"),
+        error.to_string().contains("asked 1 connected peer "),
         "{error}"
     );
     assert_eq!(b.exchange.stat().wants, 0);

@@ -186,7 +186,7 @@ pub async fn no_such_route(uri: Uri) -> Response {
         .unwrap_or_default();
     let error = HttpError::new(
         Kind::NotFound,
-        format!("404 - no such route: {}{advice}", uri.path()),
+        format!("404 - no such route {}{advice}", uri.path()),
     );
     (StatusCode::NOT_FOUND, Json(error.body(0))).into_response()
 }

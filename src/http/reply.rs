@@ -19,6 +19,8 @@ use crate::base::heavy;
 
 /// The trailer with the error of a response that failed after its first bytes.
 pub const STREAM_ERROR: HeaderName = HeaderName::from_static("x-stream-error");
+/// The trailer with the kind of that error, as a JSON string. Kubo has none.
+pub(crate) const STREAM_ERROR_KIND: HeaderName = HeaderName::from_static("x-stream-error-kind");
 
 /// The header with the content length of a streamed response.
 pub const CONTENT_LENGTH: HeaderName = HeaderName::from_static("x-content-length");
@@ -93,7 +95,10 @@ where
     };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(HeaderName::from_static(flag), HeaderValue::from_static("1"));
-    headers.insert(header::TRAILER, HeaderValue::from_static("X-Stream-Error"));
+    headers.insert(
+        header::TRAILER,
+        HeaderValue::from_static("X-Stream-Error, X-Stream-Error-Kind"),
+    );
     Ok(response)
 }
 
@@ -192,6 +197,9 @@ fn trailer(error: &HttpError) -> HeaderMap {
         STREAM_ERROR,
         HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("failed")),
     );
+    if let Ok(kind) = HeaderValue::try_from(serde_json::json!(error.kind).to_string()) {
+        map.insert(STREAM_ERROR_KIND, kind);
+    }
     map
 }
 

@@ -113,7 +113,7 @@ pub fn check_name(name: &str) -> Result<String> {
     }
     Err(RegistryError::Invalid(format!(
         "invalid name {name:?}: expected up to {MAX_NAME_BYTES} characters of a-z, A-Z, 0-9, `.`, \
-         `_` and `-`, as in `iris` or `acme/resnet-50`"
+         `_` and `-`, as in `iris` or `acme/resnet-50`; a version is written `iris@3`"
     )))
 }
 

@@ -403,7 +403,7 @@ fn two_daemons_exchange_content() {
     ] {
         let text = two.fails(&[args, &["--timeout", "1s"]].concat());
         assert!(
-            text.contains(ABSENT) && text.contains("asked 1 connected peers"),
+            text.contains(ABSENT) && text.contains("asked 1 connected peer "),
             "{text}"
         );
         assert!(

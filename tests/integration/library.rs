@@ -295,3 +295,24 @@ async fn a_node_and_a_client_control_detached_jobs() {
         .unwrap()
         .unwrap_err();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_in_the_middle_of_a_response_keeps_its_kind() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = Start {
+        env: vec![("IPFS_KIT_STORAGE_MAX", "8MiB")],
+        ..Start::in_namespace("library")
+    };
+    let daemon = Daemon::start(&folder.path().join("repo"), &start);
+    let file = folder.path().join("large");
+    fs::write(
+        &file,
+        Vec::from_iter((0..6_000_000u32).flat_map(u32::to_be_bytes)),
+    )
+    .unwrap();
+
+    let datasets = Client::connect(&daemon.api).unwrap().datasets();
+    let options = PushOptions::default().cache_folder(folder.path());
+
+    assert_fails(datasets.push("large", &file, options).await, Kind::Busy);
+}

@@ -523,7 +523,7 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     assert!(
         daemon
             .fails(&["task", "watch", &hang])
-            .contains("the task ended as cancelled")
+            .contains("the task did not complete (cancelled)")
     );
 
     fs::remove_file(&pid).unwrap();
@@ -561,7 +561,7 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     assert!(
         daemon
             .fails(&["task", "watch", id])
-            .contains("the task ended as cancelled")
+            .contains("the task did not complete (cancelled)")
     );
 
     let error = daemon.fails(&[

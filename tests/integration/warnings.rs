@@ -144,3 +144,23 @@ fn a_query_warns_when_it_stops_at_the_default_limit() {
     assert_silent(daemon.run(&["meta", "query", "--limit=5"]));
     assert_silent(daemon.run(&["meta", "query", "--limit=200"]));
 }
+
+#[test]
+fn more_copies_than_members_and_a_push_without_files_warn() {
+    let (folder, daemon) = start();
+    let empty = folder.path().join("empty");
+    std::fs::create_dir(&empty).unwrap();
+    assert_warns(
+        daemon.run(&["dataset", "push", "nothing", empty.to_str().unwrap()]),
+        "has no files",
+    );
+
+    daemon.ok(&["cluster", "init"]);
+    daemon.status_when("pins have their own copies", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
+    assert_warns(
+        daemon.run(&["cluster", "pin", "add", "--copies", "5", EMPTY]),
+        "the cluster has 1",
+    );
+}

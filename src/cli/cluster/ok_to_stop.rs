@@ -58,7 +58,7 @@ pub async fn run(args: OkToStopArgs, client: &Client, context: &Context) -> Resu
         .collect();
     context.show(&reply, || reasons.join("\n"))?;
     Err(Failure::new(format!(
-        "it is not safe to {action} {members}; start the members that are down, or move copies \
-         with `ipfs-kit cluster drain`"
+        "it is not safe to {action} {members}. Start any members that are down. Otherwise move \
+         copies with `ipfs-kit cluster drain`, or add masters: three survive the loss of one"
     )))
 }

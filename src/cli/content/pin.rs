@@ -361,6 +361,9 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
     outcome?;
 
     if paths.is_empty() {
+        if broken == 0 {
+            context.note("all recursive pins are complete");
+        }
         context.note(
             "did not read direct pins, the files tree, unpinned blocks, or copies on other members",
         );

@@ -266,7 +266,7 @@ impl UnreachedMasters {
 /// The alert for a member that cannot copy `count` pins; `reason` is the error of one of them.
 pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
     let message = format!(
-        "{peer} cannot copy {} (for example: {reason}); list them with \
+        "{peer} cannot copy {}: for example, {reason}; list them with \
          `ipfs-kit cluster pin ls --state failed`, and retry with `ipfs-kit cluster pin recover`",
         plural(count, "pin")
     );

@@ -30,7 +30,7 @@ pub enum ClusterError {
         role: Role,
     },
     /// Only a master can do this.
-    #[error("only a master can {what}; ask one of: {masters}")]
+    #[error("only a master can {what}; run the command on one of: {masters}")]
     NeedsMaster {
         /// The operation.
         what: &'static str,
@@ -38,7 +38,10 @@ pub enum ClusterError {
         masters: String,
     },
     /// No leader is known or reachable.
-    #[error("the cluster has no leader that can be reached ({reason}); try again")]
+    #[error(
+        "the cluster has no leader that can be reached ({reason}); check that most masters are \
+         running, and try again"
+    )]
     NoLeader {
         /// The last failure.
         reason: String,

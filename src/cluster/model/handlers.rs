@@ -101,8 +101,8 @@ pub fn has(kinds: &[String], feature: &str) -> bool {
 /// The error of a task whose program may not run.
 pub fn not_allowed(author: PeerId) -> String {
     format!(
-        "programs sent by {author} are not allowed; add that peer to `tasks.program_authors` on \
-         a worker"
+        "programs sent by {author} are not allowed; on a worker, add that peer to the list \
+         with `ipfs-kit config set tasks.program_authors PEER,…`"
     )
 }
 

@@ -204,8 +204,8 @@ async fn acceptance_timeout(author: &Submitter, id: TaskId, limit: Duration) -> 
     deadline.await;
 
     let what = match reason {
-        Ok(Some(reason)) => format!("the accepted receipt of task {id}: {reason}"),
-        _ => format!("the accepted receipt of task {id}"),
+        Ok(Some(reason)) => format!("a leader to accept task {id}: {reason}"),
+        _ => format!("a leader to accept task {id}"),
     };
     ClusterError::Timeout { what, limit }
 }

@@ -34,8 +34,8 @@ const PINS_PER_PIECE: usize = 1024;
 const MAX_ATTEMPTS: u32 = 10;
 /// The attempts span about a minute, so that they outlast the sweep of a garbage collection.
 const ROOTS_BACKOFF: Backoff = Backoff {
-    base: Duration::from_millis(130),
-    max: Duration::from_secs(26),
+    base: Duration::from_millis(200),
+    max: Duration::from_secs(40),
 };
 /// Read errors after which the export fails, as the disk is probably broken.
 const MAX_READ_ERRORS: usize = 10_000;

@@ -50,6 +50,10 @@ impl Client {
         progress: impl FnMut(u64),
     ) -> Result<Uploaded, ClientError> {
         let hidden_warning = files.survey.as_ref().and_then(Survey::warning);
+        let is_empty = files
+            .survey
+            .as_ref()
+            .is_some_and(|survey| survey.scan.files.is_empty());
         let scan = files.survey.map(|survey| survey.scan);
 
         let options = AddOptions {
@@ -72,6 +76,9 @@ impl Client {
             .add_incremental(&[files.path], &options, &incremental, scan, progress)
             .await?;
         uploaded.warnings.extend(hidden_warning);
+        if is_empty {
+            uploaded.warnings.push("this version has no files".into());
+        }
         Ok(uploaded)
     }
 

@@ -19,7 +19,7 @@ use crate::{
     base::{Kind, Tasks},
     http::{
         error::ErrorBody,
-        reply::{CONTENT_LENGTH, STREAM_ERROR},
+        reply::{CONTENT_LENGTH, STREAM_ERROR, STREAM_ERROR_KIND},
     },
 };
 
@@ -218,6 +218,14 @@ impl Transport {
     }
 }
 
+/// Whether the daemon lacks the route, its method or a field of the request. Released daemons say
+/// that only in text.
+fn is_unknown_to_daemon(message: &str) -> bool {
+    message.starts_with("404 - ")
+        || message.starts_with("405 - ")
+        || (message.contains("deserialize the JSON body") && message.contains("unknown field"))
+}
+
 /// Converts an error response of the node.
 fn parse_error(status: StatusCode, body: &[u8]) -> ClientError {
     let Ok(ErrorBody {
@@ -227,8 +235,7 @@ fn parse_error(status: StatusCode, body: &[u8]) -> ClientError {
         return unexpected_response(status, body);
     };
 
-    // Released daemons tell an unknown route or method from missing content only by this prefix.
-    if message.starts_with("404 - ") || message.starts_with("405 - ") {
+    if is_unknown_to_daemon(&message) {
         message += "; the daemon may be of an earlier build than this client: restart it with \
  this build";
     }
@@ -304,8 +311,12 @@ impl Reply {
                 && let Some(error) = trailers.get(STREAM_ERROR)
             {
                 let message = String::from_utf8_lossy(error.as_bytes()).into_owned();
+                // Earlier releases send no kind.
+                let kind = trailers
+                    .get(STREAM_ERROR_KIND)
+                    .and_then(|kind| serde_json::from_slice(kind.as_bytes()).ok());
                 return Err(ClientError::Refused {
-                    kind: Kind::Bug,
+                    kind: kind.unwrap_or(Kind::Bug),
                     message,
                 });
             }

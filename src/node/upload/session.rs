@@ -116,7 +116,7 @@ impl Supplier {
 }
 
 fn ended() -> UploadError {
-    let message = "this upload has ended, because it was idle or the daemon has stopped; run the \
-     command again to continue";
+    let message = "this upload has ended, because it was idle or the node has stopped; repeat \
+                   it to continue";
     UploadError::new(Kind::NotFound, message)
 }

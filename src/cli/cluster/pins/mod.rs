@@ -59,6 +59,20 @@ pub struct CopyOptions {
 }
 
 impl CopyOptions {
+    /// Warns if the cluster has fewer members than the requested copies.
+    async fn warn_if_unattainable(&self, client: &Client) {
+        if let Some(copies) = self.copies
+            && let Ok(status) = client.cluster_status().await
+            && status.members.len() < copies.into()
+        {
+            crate::cli::output::warn(&format!(
+                "{copies} copies need {copies} masters or workers, but the cluster has {}; the pin \
+                 stays under-replicated until more join",
+                status.members.len()
+            ));
+        }
+    }
+
     /// Checks the numbers before any work is done.
     pub fn check(&self) -> Result<(), Failure> {
         self.copies
@@ -434,6 +448,7 @@ pub async fn pin(
             );
             let added = with_waiting_line(context, "the cluster's log", adding).await?;
             warn_of_jose_roots(&added);
+            copies.warn_if_unattainable(client).await;
             show_added(client, context, added, wait.then_some(started)).await
         }
         ClusterPinCommand::Update {

@@ -67,6 +67,7 @@ impl Remote {
                     piece.truncate((range.end - range.start) as usize);
                     range.start += piece.len() as u64;
                     last_progress = time::now();
+                    retry.reset();
                     on_data(piece);
                 }
 

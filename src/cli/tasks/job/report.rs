@@ -82,11 +82,14 @@ pub fn outcome(output: &JobOutput) -> String {
     let mut text = String::new();
     for task in failed.iter().take(MAX_FAILED) {
         let id = task.id.as_deref().unwrap_or("a task");
-        let count = task.entries.len();
         let first = first_entry(task);
+        let entries = match task.entries.len() {
+            0 | 1 => format!("'{first}'"),
+            count => format!("'{first}' and {} more", count - 1),
+        };
         let _ = writeln!(
             text,
-            "failed: {id}, with {count} entries from '{first}' on: {}",
+            "failed: {id}, with {entries}: {}",
             printable(&task.error)
         );
     }

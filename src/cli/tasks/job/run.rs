@@ -346,7 +346,7 @@ async fn foreground(
         {}
 
         let hint = "run it without `--timeout`, and use `ipfs-kit task list` and \
-         `ipfs-kit task explain ID` to see why tasks are waiting";
+         `ipfs-kit task explain ID` to see whether tasks are slow or waiting";
         Failure::new(format!(
             "no task has ended for {limit:?}, so the job is cancelled; {hint}"
         ))

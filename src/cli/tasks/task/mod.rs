@@ -276,7 +276,7 @@ fn require_completed(task: TaskReply) -> Result<(), Failure> {
 
     let reason = task.error.unwrap_or_else(|| "no reason was given".into());
     Err(Failure::new(format!(
-        "the task ended as {}: {reason}",
+        "the task did not complete ({}): {reason}",
         task.state
     )))
 }

@@ -355,8 +355,8 @@ fn check_capacity(dag: &LocalDag, terms: &UploadTerms) -> Result<(), ClientError
     };
 
     let message = format!(
-        "the content is too large for this cluster: it has {}, and the members can store {} with \
-         its number of copies. Add workers, or raise their `storage.max`",
+        "the content is too large for this cluster: it has {}, and the members have room for all \
+         copies of only {}. Add workers, or raise their `storage.max`",
         format_size(dag.distinct_bytes()),
         format_size(room)
     );
