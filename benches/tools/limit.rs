@@ -44,7 +44,7 @@ pub fn run(arguments: &[&str]) -> Result<(), Fail> {
         _ => {
             return Err(
                 "usage: limit import FILE DIR | limit files DIR FOLDERS FILES BYTES | \
-             limit syncs FILE COUNT"
+                 limit syncs FILE COUNT"
                     .into(),
             );
         }

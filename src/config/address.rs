@@ -58,7 +58,7 @@ pub(crate) fn with_peer(text: &str) -> Result<Multiaddr, ConfigError> {
         return Err(ConfigError::Setting {
             reason: format!(
                 "{address} names no peer; append `/p2p/PEER` with the ID that `ipfs-kit id` \
-     shows on that node"
+                 shows on that node"
             ),
         });
     }
@@ -82,7 +82,7 @@ pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
         return Err(invalid_address(
             text,
             "the swarm can only listen on /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, \
-     …/tcp/PORT/tls/ws and …/udp/PORT/quic-v1",
+             …/tcp/PORT/tls/ws and …/udp/PORT/quic-v1",
         ));
     }
     Ok(address)

@@ -57,7 +57,7 @@ pub enum ContentError {
     /// The file type cannot be added.
     #[error(
         "{} is not a regular file, directory or symbolic link; exclude it, or pass `-` to read \
-     from standard input",
+         from standard input",
         path.display()
     )]
     UnsupportedFile {

@@ -211,7 +211,7 @@ impl Content {
 
             let what = format!(
                 "{cid} {holder} and is missing; fetch it with `ipfs-kit pin add`, or give it up \
-             with `pin rm` or `files chroot`"
+                 with `pin rm` or `files chroot`"
             );
             let fault = Fault {
                 cid: Some(cid),

@@ -41,7 +41,7 @@ pub fn base_named(text: &str) -> Result<Base, DagError> {
         .ok_or_else(|| DagError::BadParams {
             reason: format!(
                 "'{text}' is not a multibase; use base32, base36, base58btc or another that \
-         `ipfs-kit cid bases` lists"
+                 `ipfs-kit cid bases` lists"
             ),
         })
 }

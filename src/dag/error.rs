@@ -18,7 +18,7 @@ pub enum DagError {
     /// The codec is not supported.
     #[error(
         "codec 0x{code:x}{} is not supported; use dag-cbor, dag-json, dag-jose, dag-pb, cbor, \
-     json or raw",
+         json or raw",
         name.map_or(String::new(), |name| format!(" ({name})"))
     )]
     UnknownCodec {

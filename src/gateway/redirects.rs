@@ -74,7 +74,7 @@ impl Rule {
         if !(to.starts_with('/') || is_url && status.is_redirection()) {
             return Err(
                 "TO must begin with '/'; a redirect may also lead to an http, https, ipfs \
-             or ipns URL"
+                 or ipns URL"
                     .into(),
             );
         }

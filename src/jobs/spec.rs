@@ -165,7 +165,7 @@ impl StageSpec {
             self.kind.len() <= MAX_KIND_BYTES && self.kind.bytes().all(is_kind_byte),
             format!(
                 "invalid kind: expected 1 to {MAX_KIND_BYTES} lower-case letters, digits, `-`, \
- `_` or `.`"
+                 `_` or `.`"
             ),
         )?;
 

@@ -245,7 +245,7 @@ async fn version(
     } else if handlers.len() > 1 {
         notes.push(
             "the workers have different versions of the handler; only the version with the most \
-         slots was used"
+             slots was used"
                 .into(),
         );
     }

@@ -249,8 +249,8 @@ impl Service {
                     TransportError::MultiaddrNotSupported(_) => NetError::BadAddress {
                         address: address.to_string(),
                         reason: "expected /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, \
-                     …/udp/PORT/quic-v1 or, with `swarm.certificate`, …/tcp/PORT/tls/ws; \
-                     with a swarm key, only plain TCP is supported"
+                            …/udp/PORT/quic-v1 or, with `swarm.certificate`, …/tcp/PORT/tls/ws; \
+                                 with a swarm key, only plain TCP is supported"
                             .into(),
                     },
                 })?;

@@ -220,7 +220,7 @@ impl Node {
                 } else {
                     tracing::warn!(
                         "this node is already a {} and keeps that role; to change it, run \
-                 `ipfs-kit cluster set-role {} {requested}` on a master",
+                         `ipfs-kit cluster set-role {} {requested}` on a master",
                         member.role,
                         self.peer_id()
                     );

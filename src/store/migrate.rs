@@ -142,7 +142,7 @@ fn version(dir: &Path) -> Result<u32, StoreError> {
             dir,
             format!(
                 "invalid layout version {text:?}: expected a number such as {LAYOUT}; restore the \
-             file `{VERSION_FILE}` from a backup"
+                 file `{VERSION_FILE}` from a backup"
             ),
         )
     })

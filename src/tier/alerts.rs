@@ -55,8 +55,8 @@ impl Tiers {
 
             let message = format!(
                 "the tier {tier} has lost {} in {}, such as {object} ({reason}). \
-             `ipfs-kit tier check` lists the affected pins; {REPAIR}. If no pin is affected, \
-             run `ipfs-kit repo gc`",
+                 `ipfs-kit tier check` lists the affected pins; {REPAIR}. If no pin is affected, \
+                 run `ipfs-kit repo gc`",
                 plural(count, "block"),
                 plural(damaged.len(), "pack")
             );

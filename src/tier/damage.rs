@@ -112,7 +112,7 @@ impl Tiers {
             tracing::warn!(
                 %error,
                 "failed to save which packs are damaged; a check has to find them again after a \
-             restart"
+                 restart"
             );
         }
 

@@ -249,7 +249,7 @@ impl Tiers {
         if tier.packs > 0 {
             let message = format!(
                 "the tier {name} still has {}; restore or unpin the archived content, and run \
-             `ipfs-kit repo gc`",
+                 `ipfs-kit repo gc`",
                 plural(tier.packs, "pack")
             );
             return Err(StoreError::tier(Kind::Conflict, message));

@@ -231,7 +231,7 @@ impl TierSpec {
             Ok(prefix) if is_word(bucket) => Ok((bucket, prefix)),
             _ => Err(invalid(
                 "invalid tier URL: expected s3://BUCKET or s3://BUCKET/PREFIX, of at most 512 \
-         bytes; name the server with `--endpoint`",
+                 bytes; name the server with `--endpoint`",
             )),
         }
     }

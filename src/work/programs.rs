@@ -284,12 +284,12 @@ fn handler_note(kind: &str, handler: &ProcessHandler) -> HandlerNote {
     let found = if kind == SENT_KIND {
         String::from(
             "Sent programs run without a sandbox, because `tasks.program_sandbox` is false: their \
- authors can read this node's keys and call its API.",
+             authors can read this node's keys and call its API.",
         )
     } else {
         format!(
             "The handler `{kind}` runs without a sandbox: it can read this node's keys and call \
- its API. Handlers in table form are sandboxed by default."
+             its API. Handlers in table form are sandboxed by default."
         )
     };
     note(found, None)

@@ -115,7 +115,7 @@ fn every_folder_has_a_layer() {
         if path.is_dir() && !layers.contains_key(&name) {
             violations.push(format!(
                 "src/{name}: has no row in the table of layers of \
-                docs/architecture.md; add it there"
+                 docs/architecture.md; add it there"
             ));
         }
         if path.is_file() && name != "lib" && name != "main" {

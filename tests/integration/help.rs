@@ -649,7 +649,7 @@ fn completions_know_every_command_and_shells_take_them() {
         let script = format!(
             "source {}/bash; COMP_WORDS=(ipfs-kit {words} ''); COMP_CWORD={last}; \
              \"$(complete -p ipfs-kit | grep -o -- '-F [^ ]*' | cut -c4-)\" ipfs-kit '' ''; \
-              printf '%s\\n' \"${{COMPREPLY[@]}}\"",
+             printf '%s\\n' \"${{COMPREPLY[@]}}\"",
             folder.path().display()
         );
 

@@ -54,7 +54,7 @@ pub(crate) async fn find(
         .ok_or_else(|| {
             let message = format!(
                 "no master or worker is called {name}; run `ipfs-kit cluster peers` to list \
-         their peer ids"
+                 their peer ids"
             );
             refused(Kind::NotFound, message)
         })
@@ -234,7 +234,7 @@ pub(crate) async fn check_copies_elsewhere(
 pub(crate) fn check_other_master(master: &Master, node: NodeId) -> Result<(), ClusterError> {
     if is_only_master(master, Some(node))? {
         let message = "this is the cluster's only master; add another master first, with a token \
-     from `ipfs-kit cluster token create --role master`";
+                       from `ipfs-kit cluster token create --role master`";
         return Err(refused(Kind::Conflict, message));
     }
     Ok(())

@@ -75,7 +75,7 @@ pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, Clus
 
     let unknown = || {
         let why = "there is no such join token, or it has expired; run \
-     `ipfs-kit cluster token list` to see the ids";
+                   `ipfs-kit cluster token list` to see the ids";
         refused(Kind::NotFound, why)
     };
     let whole = token.parse::<Token>().ok();

@@ -85,7 +85,7 @@ pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
     let masters = members.iter().filter(|member| member.role == Role::Master);
     if masters.count() == 2 {
         let message = "there are two masters and only one of them votes, so the cluster accepts \
-     no changes while that one is down: add a third master";
+                       no changes while that one is down: add a third master";
         alerts.push(alert("two-masters", None, message.into()));
     }
     alerts
@@ -104,7 +104,7 @@ fn unresponsive(member: &MemberStatus) -> Option<Alert> {
         ShownState::Logged(MemberState::Lost) => (
             "member-lost",
             "restart it, or remove it with `ipfs-kit cluster remove`; keep its repo as long as \
- it may hold the only copy of a pin",
+             it may hold the only copy of a pin",
         ),
         ShownState::Suspect => (
             "member-silent",
@@ -325,7 +325,7 @@ pub fn draining(peer: PeerId, groups: usize) -> Option<Alert> {
 
     let message = format!(
         "{peer} is draining and still holds {} of pins: keep it running until other members \
-     have copied them",
+         have copied them",
         plural(groups, "group")
     );
     Some(alert("draining", Some(peer), message))
@@ -340,7 +340,7 @@ pub fn few_holders(holders: usize, min: usize) -> Option<Alert> {
     let copies = if min == 1 { "copy" } else { "copies" };
     let message = format!(
         "pins need {min} {copies}, but {} can hold them: add a worker, or run \
-     `ipfs-kit cluster undrain` for a drained member",
+         `ipfs-kit cluster undrain` for a drained member",
         plural(holders, "member")
     );
     Some(alert("few-holders", None, message))
@@ -369,7 +369,7 @@ pub fn low_disk(member: &MemberResources) -> Option<Alert> {
 
     let message = format!(
         "the disk of {} has {} left{forecast}: free up space, raise the member's `storage.max`, \
-     or add a worker and drain this member",
+         or add a worker and drain this member",
         member.peer,
         format_size(disk_free)
     );

@@ -193,8 +193,8 @@ pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKe
     let known: Vec<&str> = own_keys().map(|key| key.name).collect();
     let why = format!(
         "unknown cluster setting `{name}`: expected one of {}, or a node setting from \
-     `ipfs-kit config show` that is a number, size, duration or boolean, except `import.*` \
-     and `cluster.*`",
+         `ipfs-kit config show` that is a number, size, duration or boolean, except `import.*` \
+         and `cluster.*`",
         known.join(", ")
     );
     Err(refused(Kind::Invalid, why))

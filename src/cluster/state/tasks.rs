@@ -228,7 +228,7 @@ impl EntryContext<'_, '_> {
         if self.may_be_pruned(spec)? {
             let message = format!(
                 "task {task} is too old: the cluster no longer knows whether it has run; submit a \
-     new one"
+                 new one"
             );
             return refuse(Kind::Conflict, &message);
         }

@@ -156,7 +156,7 @@ impl KuboFolder {
             {
                 let reason = format!(
                     "unsupported Kubo repo version {version:?}, expected {} to {}; run \
-                 `ipfs repo migrate`, or {USE_API_HINT}",
+                     `ipfs repo migrate`, or {USE_API_HINT}",
                     VERSIONS.start(),
                     VERSIONS.end()
                 );

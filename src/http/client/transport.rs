@@ -237,7 +237,7 @@ fn parse_error(status: StatusCode, body: &[u8]) -> ClientError {
 
     if is_unknown_to_daemon(&message) {
         message += "; the daemon may be of an earlier build than this client: restart it with \
- this build";
+                    this build";
     }
     ClientError::Refused {
         kind: kind.unwrap_or(Kind::Bug),

@@ -192,7 +192,7 @@ impl Leader {
 
         if job.push.is_some() && account(from, token).is_some() {
             let message = "a job that pushes must be submitted on a master or a worker, and needs \
-     the scope `write`";
+                           the scope `write`";
             return Err(Error::refused(Kind::Denied, message));
         }
         if job.push.is_some() || job.refresh {
@@ -552,7 +552,7 @@ fn check_may_discard(
 fn too_large() -> Error {
     Error::Invalid(format!(
         "job is too large: a detached job can have at most {MAX_STAGES} stages and {} KiB of \
- JSON; pass large parameters as a file with `--with`",
+         JSON; pass large parameters as a file with `--with`",
         MAX_ROW_BYTES / 1024
     ))
 }

@@ -16,7 +16,7 @@ pub(super) fn tools() -> Vec<Tool> {
             Effect::Reads,
             health,
             "Show this node and, if it is a member, its cluster: whether it is healthy, the \
-         leader, warnings that say what is wrong, and a page of the members.",
+             leader, warnings that say what is wrong, and a page of the members.",
         )
         .with_output(&[
             ("node", "object"),

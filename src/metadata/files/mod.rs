@@ -186,7 +186,7 @@ impl<'a> Import<'a> {
                 self.notes.add(NoteKind::RepeatedCid, "", || {
                     format!(
                         "{position} repeats {cid}; the rows are merged, and a later value replaces \
-             an earlier one"
+                         an earlier one"
                     )
                 });
             }

@@ -169,7 +169,7 @@ impl Table {
                     }
                     return Some(Err(format!(
                         "line {line} has a quote that is not closed; in a quoted cell, write a \
-                     quote twice"
+                         quote twice"
                     )));
                 }
                 if number > 0 && cells.iter().any(|cell| !cell.trim().is_empty()) {

@@ -331,7 +331,7 @@ impl<'a> Parser<'a> {
             return Err(self.error(match field {
                 Field::Time => {
                     "expected a time such as 2026-12-31 or 2026-12-31T10:00:00Z, or an age such \
-                 as 12h or 7d"
+                     as 12h or 7d"
                 }
                 Field::Property(_) => {
                     "a number is needed, such as 100 or 10MiB, or a date such as 2026-12-31"

@@ -267,7 +267,7 @@ impl Tiering {
         if needed > free() {
             let message = format!(
                 "not enough space to restore: {} needed, {} left below the watermark; archive \
-             other content, run `ipfs-kit repo gc`, or raise `storage.max`",
+                 other content, run `ipfs-kit repo gc`, or raise `storage.max`",
                 format_size(needed),
                 format_size(free())
             );

@@ -212,7 +212,7 @@ fn too_few_copies(status: PinStatus) -> UploadError {
     let reason = failed.and_then(|copy| {
         Some(format!(
             "its holders cannot copy it; check whether the cluster is full with \
-         `ipfs-kit cluster usage`. Member {} reports: {}",
+             `ipfs-kit cluster usage`. Member {} reports: {}",
             copy.peer, copy.reason?
         ))
     });

@@ -180,7 +180,7 @@ impl RedbKv {
             what: path.display().to_string(),
             offset: offset as u64,
             reason: "it was replaced; nothing is lost, because all its changes are in the redb \
-         file beside it"
+                     file beside it"
                 .into(),
         })
     }

@@ -71,7 +71,7 @@ pub fn advice(printed: &str, is_sent: bool) -> Option<String> {
         ),
         Denial::Move => String::from(
             "the sandbox denies some links and renames between folders (all of them before Linux \
-     5.19); copy the file instead",
+             5.19); copy the file instead",
         ),
     })
 }

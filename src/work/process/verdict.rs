@@ -175,7 +175,7 @@ impl ProcessHandler {
             ),
             Output::Dangling(path) => format!(
                 "{program} left {}, a link to a file that is deleted with the attempt; copy or \
- move the file instead",
+                 move the file instead",
                 printable(&path.to_string_lossy())
             ),
             Output::Unreadable(error) => {

@@ -172,7 +172,7 @@ fn names_stay_text_in_pages_and_headers() {
     download.expect(
         200,
         "attachment; filename=\"_><img src=x>'&?#_41___Set-Cookie: _.txt\"; \
-        filename*=UTF-8''%22%3E",
+         filename*=UTF-8''%22%3E",
     );
     assert!(download.head.is_ascii() && !download.head.contains("\nSet-Cookie"));
     gateway

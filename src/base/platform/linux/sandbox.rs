@@ -46,7 +46,7 @@ pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
         .find(|version| ruleset(*version).is_ok())
         .ok_or(
             "this kernel cannot enforce the sandbox, which needs Linux 5.13 or later with \
-         Landlock enabled (boot option `lsm=`) and allowed by the container's seccomp profile",
+             Landlock enabled (boot option `lsm=`) and allowed by the container's seccomp profile",
         )?;
 
     if landlock < CONFINES_DEVICES

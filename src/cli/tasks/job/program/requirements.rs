@@ -41,7 +41,7 @@ impl Requirements {
                     script,
                     format!(
                         "invalid `requires-python` {versions:?}: expected a range such as \
-                     \">=3.10, <3.14\""
+                         \">=3.10, <3.14\""
                     ),
                 ));
             }
