@@ -20,7 +20,7 @@ from cluster import Node
 
 FILE_BYTES = int(os.environ.get("KIB", 4)) << 10
 FILES_IN_FOLDER = 1000
-ROUNDS = 7
+ROUNDS = 3
 
 
 def milliseconds(work: Callable[[], object]) -> float:

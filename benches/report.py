@@ -104,9 +104,7 @@ def run_round(command: str, file: Path) -> str:
     return file.read_text()
 
 
-def measure(name: str, run: dict[str, Any], folder: Path) -> list[Result]:
-    outputs = [run_round(run["command"], folder / f"{name}-{number}.md") for number in range(1, ROUNDS + 1)]
-
+def medians(run: dict[str, Any], outputs: list[str]) -> list[Result]:
     def median(row: str, column: int) -> float:
         return statistics.median(figure(output, row, column) for output in outputs)
 
@@ -158,8 +156,14 @@ def main() -> None:
     if unknown := set(named) - set(runs):
         sys.exit(f"report.toml has no {', '.join(sorted(unknown))}")
 
+    # A round runs all comparisons, so that a slow spell of the machine affects only one round of each.
     folder = output_folder()
-    results = {name: measure(name, runs[name], folder) for name in named or runs}
+    outputs: dict[str, list[str]] = {name: [] for name in named or runs}
+    for number in range(1, ROUNDS + 1):
+        for name, rounds in outputs.items():
+            rounds.append(run_round(runs[name]["command"], folder / f"{name}-{number}.md"))
+
+    results = {name: medians(runs[name], rounds) for name, rounds in outputs.items()}
     machine = shell('. benches/lib.sh; echo "Measured on $(machine), beside Kubo $("$IPFS_BIN" version -n)."')
     report = "\n\n".join([machine, *(section(runs[name], rows) for name, rows in results.items())])
     if named:
