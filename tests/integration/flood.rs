@@ -192,7 +192,7 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
                         TcpStream::connect_timeout(&target, Duration::from_secs(1))
                     {
                         // Every third says nothing at all.
-                        if number % 3 > 0 {
+                        if !number.is_multiple_of(3) {
                             let _ = stream.write_all(&[number as u8; 4096]);
                         }
                         open.push_back(stream);

@@ -299,20 +299,23 @@ async fn a_node_and_a_client_control_detached_jobs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_error_in_the_middle_of_a_response_keeps_its_kind() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start {
-        env: vec![("IPFS_KIT_STORAGE_MAX", "8MiB")],
-        ..Start::in_namespace("library")
-    };
-    let daemon = Daemon::start(&folder.path().join("repo"), &start);
+    let daemon = start_daemon(&folder.path().join("repo"));
     let file = folder.path().join("large");
     fs::write(
         &file,
-        Vec::from_iter((0..6_000_000u32).flat_map(u32::to_be_bytes)),
+        Vec::from_iter((0..1_000_000u32).flat_map(u32::to_be_bytes)),
     )
     .unwrap();
+    let cid = daemon.text(&["add", "-q", "--pin=false", file.to_str().unwrap()]);
+    let leaves = daemon.text(&["refs", cid.trim()]);
+    daemon.ok(&["block", "rm", leaves.lines().last().unwrap()]);
 
-    let datasets = Client::connect(&daemon.api).unwrap().datasets();
-    let options = PushOptions::default().cache_folder(folder.path());
+    let client = Client::connect(&daemon.api).unwrap().offline();
+    let mut reply = client.cat(cid.trim(), 0, None).await.unwrap();
+    let reading = async {
+        while reply.next().await?.is_some() {}
+        Ok(())
+    };
 
-    assert_fails(datasets.push("large", &file, options).await, Kind::Busy);
+    assert_fails(reading.await, Kind::NotFound);
 }

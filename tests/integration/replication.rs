@@ -139,7 +139,7 @@ fn two_daemons_on_copies_of_one_repo_open_an_alert() {
             .contains("member-duplicated")
     };
 
-    until("the alert opens", || open());
+    until("the alert opens", open);
     clone.kill();
     until("the alert closes", || !open());
 }

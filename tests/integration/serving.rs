@@ -175,7 +175,7 @@ fn requests_in_flight_outlive_a_restart_of_the_workers_and_a_stop() {
             .iter()
             .all(|worker| worker["restarts"] == 1)
     };
-    until("new workers answer", || restarted());
+    until("new workers answer", restarted);
 
     let new = begin(&daemon, "POST /api/v0/add", body.len(), 1);
     let endless = begin(&daemon, "POST /api/v0/log/tail", 0, 2);

@@ -175,7 +175,7 @@ fn several_arguments_are_processed_concurrently() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        until(&format!("{args:?}: the second is done"), || done());
+        until(&format!("{args:?}: the second is done"), done);
         assert!(
             child.try_wait().unwrap().is_none(),
             "{args:?}: the first is still under way"

@@ -79,7 +79,7 @@ fn cluster(masters: usize) -> Cluster {
                 .signature
                 .starts_with(PROOF_TAG)
         };
-        until("a receipt with a proof", || has_proof());
+        until("a receipt with a proof", has_proof);
     }
     cluster
 }

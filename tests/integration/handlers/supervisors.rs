@@ -82,7 +82,7 @@ fn a_supervisor_that_is_killed_while_idle_costs_no_attempt() {
     let is_dead = || {
         fs::read_to_string(format!("/proc/{first}/stat")).map_or(true, |stat| stat.contains(") Z "))
     };
-    until("its end", || is_dead());
+    until("its end", is_dead);
     assert_ne!(supervisor(), first);
 }
 

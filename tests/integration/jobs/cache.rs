@@ -195,7 +195,7 @@ fn unused_entries_are_evicted_and_those_in_use_stay() {
             .next()
             .is_none()
     };
-    until("a lower limit is in force", || is_empty());
+    until("a lower limit is in force", is_empty);
 }
 
 #[test]

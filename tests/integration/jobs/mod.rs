@@ -206,7 +206,7 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
     let master = &cluster.masters[0];
     let takes_tasks =
         || master.json(&["task", "submit", "noop", "--wait"])["worker"] == doomed.peer;
-    until("the worker is back", || takes_tasks());
+    until("the worker is back", takes_tasks);
 
     fs::write(
         folder.path().join("file"),

@@ -93,8 +93,8 @@ impl Remote {
     fn check_retry(&self, address: &str, error: &ClientError, since: Instant) -> Result<(), Errno> {
         let retry_timeout = match error.kind() {
             Kind::Offline | Kind::Busy => self.timeout,
-            // An error within a stream has no kind. A stopping daemon sends it at once, a missing
-            // block after the timeout.
+            // An earlier release gives no kind for an error within a stream. A stopping daemon
+            // sends it at once, a missing block after the timeout.
             Kind::Bug => self.timeout / 2,
             _ => Duration::ZERO,
         };
