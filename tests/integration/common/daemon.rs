@@ -297,6 +297,19 @@ impl Daemon {
         let pid =
             rustix::process::Pid::from_raw(self.child.id() as i32).expect("a child has a pid");
         rustix::process::kill_process(pid, signal).expect("the child can be signalled");
+
+        // A signal is delivered later, and the daemon may answer requests until then.
+        if signal == rustix::process::Signal::STOP {
+            super::until("the daemon is frozen", || self.is_frozen());
+        }
+    }
+
+    fn is_frozen(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
+        threads.flatten().all(|thread| {
+            let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            !status.contains("(running)") && !status.contains("(sleeping)")
+        })
     }
 
     /// Kills the daemon with SIGKILL; returns its repo's path.
