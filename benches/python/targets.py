@@ -2,7 +2,6 @@
 
 import json
 import os
-import resource
 import signal
 import subprocess
 import sys
@@ -111,7 +110,9 @@ def memory(mebibytes: int = 5120) -> None:
         out.truncate(mebibytes << 20)
 
     def peak() -> int:
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
+        # Not ru_maxrss, which includes the peak of the process that started this one.
+        with open("/proc/self/status") as status:
+            return next(int(line.split()[1]) for line in status if line.startswith("VmHWM:")) >> 10
 
     cid, uploading = client.add(file)["cid"], peak()
     assert sum(map(len, client.stream(cid))) == mebibytes << 20
