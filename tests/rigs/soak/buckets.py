@@ -1,6 +1,7 @@
 """The members' S3 tiers on one Garage. Each has its own bucket, so that a bucket counts as a part of one disk."""
 
 import random
+import re
 from collections.abc import Iterable
 from pathlib import PurePath
 
@@ -8,6 +9,9 @@ from garage import Bucket
 
 from .checks import Checks
 from .harness import Node, expect, history, until
+
+# Matches a block with the output of `hash` or `word-count`, or the empty file of `nap`.
+TASK_RESULT = re.compile(rb'[0-9a-f]{64}  \w+\n|"words":\d+}\n|\A\n\x04\x08\x02\x18\x00\Z')
 
 
 def indexes_of(packs: list[str], keys: Iterable[str]) -> set[str]:
@@ -28,6 +32,14 @@ def bucket_of(node: Node) -> Bucket:
 def move(node: Node, direction: str, root: str) -> int:
     """Archives or restores a DAG, and returns the number of moved blocks."""
     return node.post(f"/api/v1/tiers/{direction}", {"cids": [root]})["blocks"]
+
+
+def restore_task_results(node: Node) -> None:
+    """Workers keep these for two hours, longer than a run. A full disk may archive them like any other content."""
+    for line in node.lines("POST", "/api/v0/refs/local"):
+        block = node.request("POST", f"/api/v0/block/get?arg={line['Ref']}&offline=true", None, {})
+        if TASK_RESULT.search(block):
+            move(node, "restore", line["Ref"])
 
 
 def any_copy(checks: Checks) -> tuple[Node, str]:

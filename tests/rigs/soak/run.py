@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from garage import KIT, Bucket, Garage, scope
 
 from . import network
-from .buckets import BucketFaults
+from .buckets import BucketFaults, restore_task_results
 from .checks import Checks, disk_bytes
 from .faults import Faults
 from .harness import Cluster, Node, NoRoute, Violation, expect, history, require, until
@@ -193,6 +193,7 @@ class Run:
         for node in self.cluster.members:
             until(f"check 3: a nearly empty disk on {node}", functools.partial(self.checks.is_nearly_empty, node))
             if node.bucket:
+                until(f"the results of tasks on the disk of {node}", functools.partial(restore_task_results, node))
                 until(f"check 3: no packs of {node}", functools.partial(self.bucket_faults.has_no_packs, node))
         self.say(f"everything is removed; {self.disks()}")
 
