@@ -118,8 +118,13 @@ def the_released_chart_is_upgraded() -> None:
     run(f"helm install kit released/helm/ipfs-kit --set {IMAGE}")
     assert_fails(upgrade("master.replicas=1"), "can lose the quorum")
 
-    # The same image may lack /settled.
-    for command in f"helm upgrade kit {CHART} --set {IMAGE}", upgrade(IMAGE):
+    # This chart's default image is newer.
+    assert "can lose content" not in run(f"helm upgrade kit {CHART} --set {IMAGE}")
+    assert probe("master") == probe("worker") == "/settled"
+
+    # The released image may lack /settled.
+    released_image = f"{IMAGE},image.tag=0.1.0"
+    for command in f"helm upgrade kit {CHART} --set {released_image}", upgrade(released_image):
         run("helm rollback kit 1")
         assert "can lose content" in run(command)
         assert probe("master") == probe("worker") == "/ready"
