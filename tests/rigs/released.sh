@@ -3,10 +3,10 @@
 # Builds that release from this repository's history into target/released/COMMIT, with the dependencies that the tests have compiled,
 # and runs the mixed cluster of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
 # binary instead. The repos and buckets of a release with tiers are tried by tier_losses.py.
-#   released.sh COMMIT [source]    `source` stops before the build
+#   released.sh COMMIT [source|build]    `source` stops before the build, `build` after it
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-FIRST=7db4378 RELEASE=${1:?usage: released.sh COMMIT [source]}
+FIRST=7db4378 RELEASE=${1:?usage: released.sh COMMIT [source|build]}
 TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 HOME_OF_OLD=$TARGET/released/$RELEASE
 SOURCE=$HOME_OF_OLD/source
@@ -46,6 +46,7 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
   [ -x "$IPFS_KIT_RELEASED" ] || (cd "$SOURCE" && touch tests/empty.rs &&
     CARGO_TARGET_DIR=$HOME_OF_OLD/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo test --locked --no-run --test empty)
 fi
+[ "${2:-}" != build ] || exit 0
 export IPFS_KIT_RELEASED
 tests=(a_cluster_of_two_builds)
 [ "$RELEASE" != $FIRST ] || tests+=(a_cluster_with_the_first_release)
