@@ -7,8 +7,8 @@ use crate::{
     http::rest::doctor::DoctorReply,
 };
 
-/// Diagnoses the daemon's connectivity and reachability, and suggests fixes, including changes on
-/// the router.
+/// Diagnoses the daemon's connectivity, reachability and cluster, and suggests fixes, including
+/// changes on the router.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<DoctorReply>("Examples:
   ipfs-kit doctor"))]

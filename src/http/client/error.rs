@@ -29,7 +29,10 @@ pub enum ClientError {
     #[error(transparent)]
     Address(#[from] crate::config::ConfigError),
     /// No response, or no further data of it, within the time limit.
-    #[error("timed out after {seconds} s waiting for {what}; raise `--timeout` to wait longer")]
+    #[error(
+        "timed out after {seconds} s waiting for {what}; raise `--timeout` to wait longer, or run \
+         `ipfs-kit doctor` to look for a cause"
+    )]
     Timeout {
         /// The time limit, in seconds.
         seconds: f64,

@@ -1,4 +1,7 @@
-//! `/api/v1/doctor`: diagnoses the node's connectivity and configuration, and suggests remedies.
+//! `/api/v1/doctor`: diagnoses the node's connectivity, configuration and cluster, and suggests
+//! remedies.
+
+use std::time::Duration;
 
 use axum::{Json, extract::State};
 use futures::future::join_all;
@@ -7,12 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::{Multiaddr, time, units::plural},
+    cluster::model::ClusterError,
     deny::ListFile,
     http::HttpError,
     net::{PortMapping, Reachability},
     node::{Node, Online},
     routing::http::Service,
 };
+
+/// How long to wait for the status of the cluster.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of `doctor`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -83,13 +90,7 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
     findings.extend(join_all(checks).await);
 
     findings.extend(node.deny_list().files().iter().map(deny_list));
-    findings.extend(online.cluster.stranding().map(|problem| {
-        finding(
-            "cluster",
-            "This member cannot reach the leader of its cluster.",
-            Some(format!("The cause: {problem}.")),
-        )
-    }));
+    findings.extend(check_cluster(&node, online).await);
     findings.extend(super::privacy::findings(&online.cluster));
     findings.extend(super::tier::findings(&node));
     findings.extend(
@@ -103,6 +104,34 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
         healthy: findings.iter().all(|finding| finding.ok),
         findings,
     }))
+}
+
+/// A finding for each warning of `cluster status`, so that the two agree on what is healthy.
+async fn check_cluster(node: &Node, online: &Online) -> Vec<Finding> {
+    let no_leader = |advice: String| {
+        let found = "This member cannot reach the leader of its cluster.";
+        vec![finding("cluster", found, Some(advice))]
+    };
+    if let Some(problem) = online.cluster.stranding() {
+        return no_leader(format!("The cause: {problem}."));
+    }
+    if matches!(online.cluster.check_member(), Err(ClusterError::NotMember)) {
+        return Vec::new();
+    }
+
+    let status = Box::pin(super::cluster::status(State(node.clone())));
+    let warnings = match tokio::time::timeout(CLUSTER_TIMEOUT, status).await {
+        Ok(Ok(Json(status))) => status.warnings,
+        Ok(Err(error)) => return no_leader(format!("The cause: {error}.")),
+        Err(_) => return no_leader("Check that a majority of the masters is running.".into()),
+    };
+
+    let advice = "See `ipfs-kit cluster status` and `ipfs-kit cluster alerts`.";
+    warnings
+        .into_iter()
+        .map(|warning| format!("The cluster has a warning: {warning}."))
+        .map(|found| finding("cluster", found, Some(advice.into())))
+        .collect()
 }
 
 /// Probes an HTTP router or gateway.
