@@ -159,6 +159,13 @@ impl Registry {
         path: impl AsRef<Path>,
         options: PushOptions,
     ) -> Result<Version, ClientError> {
+        if self.client.node_has_stopped() {
+            return Err(ClientError::Refused {
+                kind: Kind::Offline,
+                message: format!("cannot push `{name}`: the node has stopped; start a new one"),
+            });
+        }
+
         let PushOptions { hidden, rehash, .. } = options;
         let cache_folder = options.cache_folder.clone();
         let draft = options.into_draft(name)?;

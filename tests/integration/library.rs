@@ -173,7 +173,11 @@ async fn a_node_has_names_a_gateway_and_datasets() {
     tokio::spawn(check_registry(node.datasets(), node.models(), client))
         .await
         .unwrap();
+
     node.stop().await;
+    let datasets = node.datasets();
+    let pushed = datasets.push("late", file!(), PushOptions::default());
+    assert_fails(pushed.await, Kind::Offline);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

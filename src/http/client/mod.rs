@@ -134,7 +134,7 @@ impl Client {
 
     /// Whether the node is in this process and has stopped. Unlike a daemon, it still answers.
     #[cfg(not(fuzzing))]
-    fn node_has_stopped(&self) -> bool {
+    pub(crate) fn node_has_stopped(&self) -> bool {
         matches!(&self.transport.link, Link::Local(_, tasks) if tasks.is_stopped())
     }
 
