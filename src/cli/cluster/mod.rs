@@ -168,6 +168,7 @@ pub enum TokenCommand {
     /// List the tokens that have not expired, without their secrets
     #[command(after_help = json_help::<TokensReply>("Examples:
   ipfs-kit cluster token list"))]
+    #[command(alias = "ls")]
     List,
     /// Revoke a token; nodes that joined with it stay members
     #[command(after_help = json_help::<ListedToken>("Examples:

@@ -62,6 +62,7 @@ Examples:
   ipfs-kit pin ls --type recursive --names
   ipfs-kit pin ls --name holi      pins whose name contains this text
   ipfs-kit pin ls CID              how this one is pinned"))]
+    #[command(alias = "list")]
     Ls(list_pins::LsArgs),
     /// Move a recursive pin to another root; fetches only the blocks that differ
     #[command(after_help = json_help::<UpdateOutput>("The new pin keeps the name.

@@ -194,6 +194,7 @@ Examples:
   ipfs-kit cluster pin ls --long | sort      without --long a pipe gets only the CIDs
   ipfs-kit cluster pin ls --name 'reports/*' --label team=sales --limit 50
   ipfs-kit cluster pin ls --state under-replicated"))]
+    #[command(alias = "list")]
     Ls(list::ListArgs),
     /// Import pins from a list of CIDs, or from another cluster's export
     #[command(after_help = json_help::<import::ImportOutput>("\

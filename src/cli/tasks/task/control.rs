@@ -39,6 +39,7 @@ completed tasks sooner if they belong to a job or were submitted with `wait_ms`.
 Examples:
   ipfs-kit task list
   ipfs-kit task list --state failed"))]
+    #[command(alias = "ls")]
     List {
         /// Only list tasks in this state, or all tasks [default: unfinished tasks]
         #[arg(long, value_parser = PossibleValuesParser::new(STATES), hide_possible_values = false)]
