@@ -11,6 +11,7 @@ use super::{
     Content, ContentError,
     block_source::{BlockSource, channel_stream, stream_closed},
     cid_set::CidSet,
+    jose::warn_if_jose,
     links::{LinkWalk, ReadAhead, Repeats},
     pins::{PinProgress, fetch_all},
     prefetch::Follow,
@@ -139,6 +140,8 @@ impl ExportedBlocks {
                 Err(ContentError::NotFoundOffline { .. }) if self.partial => continue,
                 read => read?,
             };
+
+            warn_if_jose(&cid);
 
             // A block that was read ahead is decoded only now.
             heavy::step(dag::decoding_cost(&cid, &data)).await;

@@ -37,6 +37,7 @@ mod holds;
 #[cfg(test)]
 mod hostile_tests;
 mod ignore_rules;
+mod jose;
 mod lineage;
 mod links;
 pub(crate) mod local;

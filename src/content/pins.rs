@@ -18,6 +18,7 @@ use super::{
     Content, ContentError, PinEntry, PinFilter, PinType,
     block_source::{BlockSource, channel_stream, stream_closed},
     cid_set::CidSet,
+    jose::warn_if_jose,
     links::{LinkWalk, Repeats, StoredBlocks},
     throttle::CHUNK_BYTES,
 };
@@ -451,6 +452,7 @@ pub(super) async fn fetch_all(
             None => Vec::new(),
         };
 
+        links.iter().chain([&cid]).for_each(warn_if_jose);
         progress.count(bytes);
         Ok::<_, ContentError>((changed_links(links, before), sizes))
     };

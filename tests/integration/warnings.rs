@@ -1,10 +1,11 @@
-//! A command that succeeds, but does less than it was asked to, says so on standard error.
+//! A command that succeeds, but does less than it was asked to, says so on standard error. Where a
+//! reply has no place for that, the daemon logs it.
 
 use std::process::Output;
 
 use tempfile::TempDir;
 
-use crate::common::{Daemon, Start, binary, run_on, write_file};
+use crate::common::{Daemon, Start, binary, http, run_on, until, write_file};
 
 /// An empty block, which is inlined in its CID.
 const EMPTY: &str = "bafkqaaa";
@@ -88,6 +89,60 @@ fn a_jose_root_warns_that_its_payload_is_not_fetched() {
     ] {
         assert_warns(daemon.run(args), &payload);
     }
+}
+
+#[test]
+fn a_jose_block_below_the_root_is_logged() {
+    for route in ["pin/add", "dag/export"] {
+        let (folder, daemon) = start();
+        let jws = r#"{"payload":"AVUAAA","protected":"e30","signature":"AQI"}"#;
+        let jws = write_file(&folder.path().join("jws"), jws);
+        let jws = daemon.text(&["dag", "put", "--store-codec=dag-jose", &jws]);
+        let jws = jws.trim();
+        let root = write_file(&folder.path().join("root"), format!(r#"[{{"/":"{jws}"}}]"#));
+        let root = daemon.text(&["dag", "put", &root]);
+
+        let request = format!("POST /api/v0/{route}?arg={}", root.trim());
+        assert_eq!(http(&daemon, &request, &[], "").0, 200);
+
+        let log = daemon.stop_for_log();
+        assert!(log.contains(&format!("{jws}/link")), "{route}: {log}");
+    }
+}
+
+#[test]
+fn fast_provide_over_http_is_logged() {
+    let (_folder, daemon) = start();
+    let headers = [("Content-Type", "multipart/form-data; boundary=b")];
+    let form = "--b\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\ntext\r\n--b--\r\n";
+
+    let request = "POST /api/v0/add?fast-provide-wait=true";
+    assert_eq!(http(&daemon, request, &headers, form).0, 200);
+    assert!(daemon.stop_for_log().contains("routing/provide"));
+}
+
+#[test]
+fn doctor_reports_a_missing_copy_and_a_missing_leader() {
+    let (folder, master) = start();
+    master.ok(&["cluster", "init"]);
+    let small = Start {
+        env: vec![("IPFS_KIT_STORAGE_MAX", "1MiB")],
+        ..Start::in_namespace("warnings")
+    };
+    let worker = master.admit(&folder.path().join("worker"), "worker", small);
+    let doctor_says = |text: &str| worker.text(&["doctor"]).contains(text);
+    master.status_when("a healthy cluster", |status| status["healthy"] == true);
+    until("no warning", || !doctor_says("The cluster has a warning"));
+
+    let numbers: String = (0..500_000).map(|number| number.to_string()).collect();
+    let file = write_file(&folder.path().join("large"), numbers);
+    let root = master.text(&["add", "-Q", &file]);
+    master.ok(&["cluster", "pin", "add", root.trim()]);
+    until("a warning", || doctor_says("The cluster has a warning"));
+    assert_eq!(worker.json(&["doctor"])["healthy"], false);
+
+    master.kill();
+    assert!(doctor_says("cannot reach the leader"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 mod backlog;
 
-use std::future::ready;
+use std::{future::ready, sync::Once};
 
 use axum::{
     body::Body,
@@ -38,6 +38,9 @@ const EVENT_QUEUE: usize = 64;
 const DEFAULT_INLINE_BYTES: usize = 32;
 /// The longest symlink target.
 const MAX_TARGET_BYTES: usize = 4096;
+/// Kubo's options for announcing content at once, which this node accepts and ignores.
+const FAST_PROVIDE_OPTIONS: [&str; 3] =
+    ["fast-provide-root", "fast-provide-dag", "fast-provide-wait"];
 
 /// Adds the files of the form.
 pub async fn add(
@@ -287,10 +290,10 @@ pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, Htt
     let preserve_mtime = params.flag("preserve-mtime")?.unwrap_or(false);
     let has_attributes = preserve_mode || preserve_mtime || !set.is_empty();
 
-    // Accepted and ignored: roots are always announced in the background.
-    for accepted in ["fast-provide-root", "fast-provide-dag", "fast-provide-wait"] {
-        params.flag(accepted)?;
+    for ignored in FAST_PROVIDE_OPTIONS {
+        params.flag(ignored)?;
     }
+    warn_of_fast_provide(params);
 
     Ok(AddOptions {
         params: import_params(params, import, has_attributes)?,
@@ -304,6 +307,22 @@ pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, Htt
         only_hash,
         ..AddOptions::default()
     })
+}
+
+/// Logs the first request that sets one of [`FAST_PROVIDE_OPTIONS`]. Kubo's replies have no place
+/// for a warning.
+pub(super) fn warn_of_fast_provide(params: &Params) {
+    static WARNED: Once = Once::new();
+
+    let is_set = |option| matches!(params.flag(option), Ok(Some(true)));
+    if FAST_PROVIDE_OPTIONS.into_iter().any(is_set) {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "a client has set `fast-provide-*`, which is ignored: pinned roots are announced \
+                 in the background; call `routing/provide` to wait for an announcement"
+            );
+        });
+    }
 }
 
 /// The `to-files` path in the files tree; empty means the root.

@@ -113,6 +113,8 @@ async fn import(
     params: Params,
     mut form: Form,
 ) -> Result<Response<Body>, HttpError> {
+    super::add::warn_of_fast_provide(&params);
+
     let partial = params.flag("local-only")?.unwrap_or(false);
     let pin = params.flag("pin-roots")?;
     if partial && pin == Some(true) {
