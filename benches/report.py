@@ -104,15 +104,18 @@ def run_round(command: str, file: Path) -> str:
     return file.read_text()
 
 
-def medians(run: dict[str, Any], outputs: list[str]) -> list[Result]:
-    def median(row: str, column: int) -> float:
-        return statistics.median(figure(output, row, column) for output in outputs)
+def summarise(run: dict[str, Any], outputs: list[str]) -> list[Result]:
+    """The median of each row's rounds. A row marked `worst` counts failures, which a median would hide: it gets the maximum."""
+
+    def figures(row: str, column: int) -> list[float]:
+        return [figure(output, row, column) for output in outputs]
 
     results = []
     for own in run["rows"]:
         row = {"ours": 1, "theirs": 2, "peer": "Kubo", "unit": "ms", "chart": False} | run | own
-        ours = median(row["row"], row["ours"])
-        theirs = median(row.get("their_row", row["row"]), row["theirs"]) if row["peer"] else None
+        rounds = figures(row["row"], row["ours"])
+        ours = max(rounds) if row.get("worst") else statistics.median(rounds)
+        theirs = statistics.median(figures(row.get("their_row", row["row"]), row["theirs"])) if row["peer"] else None
         results.append(Result(row["work"], row["unit"], ours, row["peer"], theirs, row["chart"]))
     return results
 
@@ -163,7 +166,7 @@ def main() -> None:
         for name, rounds in outputs.items():
             rounds.append(run_round(runs[name]["command"], folder / f"{name}-{number}.md"))
 
-    results = {name: medians(runs[name], rounds) for name, rounds in outputs.items()}
+    results = {name: summarise(runs[name], rounds) for name, rounds in outputs.items()}
     machine = shell('. benches/lib.sh; echo "Measured on $(machine), beside Kubo $("$IPFS_BIN" version -n)."')
     report = "\n\n".join([machine, *(section(runs[name], rows) for name, rows in results.items())])
     if named:
