@@ -23,7 +23,11 @@ kubo_start() {
   "$IPFS_BIN" init --profile=test --empty-repo >/dev/null || return 1
   "$IPFS_BIN" config --json Bootstrap '[]' >/dev/null
   [ -n "${LISTEN:-}" ] && "$IPFS_BIN" config --json Addresses.Swarm "[\"$LISTEN\"]"
-  [ "${2:-}" = sync ] && { jq '(.Datastore.Spec.mounts[] | select(.child.type == "flatfs") | .child.sync) = true' "$IPFS_PATH/config" >"$SCRATCH/config" && cp "$SCRATCH/config" "$IPFS_PATH/config"; }
+  if [ "${2:-}" = sync ]; then
+    jq '(.Datastore.Spec | .. | objects | select(.type == "flatfs") | .sync) = true' "$IPFS_PATH/config" >"$SCRATCH/config"
+    grep -q '"sync": true' "$SCRATCH/config" || { echo "this Kubo has no flatfs datastore to sync" >&2; return 1; }
+    cp "$SCRATCH/config" "$IPFS_PATH/config"
+  fi
   jq "${KUBO_CONFIG:-.}" "$IPFS_PATH/config" >"$SCRATCH/config" && cp "$SCRATCH/config" "$IPFS_PATH/config"
   rm -f "$SCRATCH/$1.log"
   "$IPFS_BIN" daemon >"$SCRATCH/$1.log" 2>&1 </dev/null &
