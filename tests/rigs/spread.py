@@ -28,7 +28,7 @@ from garage import KIT  # noqa: E402
 from soak import network  # noqa: E402
 from soak.blocks import blocks_below, holders_by_block  # noqa: E402
 from soak.checks import Checks, disk_bytes  # noqa: E402
-from soak.harness import COPIES, Cluster, Node, NotYet, Violation, expect, history, require, until  # noqa: E402
+from soak.harness import API, COPIES, Cluster, Node, NotYet, Violation, expect, history, require, until  # noqa: E402
 from soak.model import Model  # noqa: E402
 
 MIB = 1 << 20
@@ -41,8 +41,7 @@ PART_BYTES = 16 * MIB
 COMMAND_SECONDS = 900
 
 KUBO = os.path.abspath(os.environ.get("IPFS_BIN", "ipfs"))
-# Both are on the small node's machine, where all commands run.
-API = "127.0.0.1:5001"
+# On the small node's machine, where all commands run.
 GATEWAY = "127.0.0.1:8080"
 DATASET = "large"
 
@@ -105,7 +104,7 @@ class Run:
         # The copies of the wiped worker have to lack for long enough to be seen.
         cluster.manage("config", key="pins.repair_delay", value="3600")
 
-        self.small = cluster.join("master", SMALL_BYTES, "--api", API, "--gateway", GATEWAY)
+        self.small = cluster.join("master", SMALL_BYTES, "--gateway", GATEWAY)
         # With two masters the health is never ok.
         cluster.masters += [self.small, cluster.join("master", SMALL_BYTES)]
         cluster.workers += [cluster.join("worker", WORKER_BYTES) for _ in range(WORKERS)]

@@ -27,6 +27,8 @@ MASTERS = 3
 WORKERS = 4
 # Both the minimum and the default target, so that everything acknowledged outlives the loss of one disk.
 COPIES = 2
+# Each node has its own loopback.
+API = "127.0.0.1:5001"
 # Only larger pins are spread.
 DISK_BYTES = 16 << 20
 # How this build and the releases report an unknown route.
@@ -130,7 +132,7 @@ class Node:
         with self.lock:
             expect(not self.is_retired, f"{self} is retired")
             self.disturb("starts")
-            self.daemon.spawn("--api", "127.0.0.1:5001", "--swarm", self.address, *args, launcher=self.machine.command())
+            self.daemon.spawn("--api", API, "--swarm", self.address, *args, launcher=self.machine.command())
             self.process = self.daemon.process
 
         try:
