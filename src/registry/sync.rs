@@ -231,13 +231,16 @@ impl Registry {
                 }
                 truncate_to_entry(&mut rows);
 
-                // A migrated version gets a hold only if the cluster still pins it. A hold on files
-                // that an earlier release has deleted would lack its copies forever.
+                // An imported version gets a hold even if this node lacks its files: the members
+                // may have them together, and otherwise the cluster's health shows the loss. Under
+                // earlier releases, users deleted a version by removing its pins, so a migrated one
+                // gets a hold only if the cluster still pins it.
                 for row in &mut rows {
                     if let Item::Version(version) = &mut row.item
                         && !version.is_held
                     {
-                        version.is_held = Box::pin(cluster.pin_status(version.id)).await?.is_some();
+                        version.is_held = !version.has_old_pins
+                            || Box::pin(cluster.pin_status(version.id)).await?.is_some();
                     }
                 }
                 if !self.append(writer, cluster, rows).await? {
@@ -346,7 +349,14 @@ impl Registry {
                 }
                 decided.push(stored.clone());
             }
-            if stored.origin == Origin::Unsent {
+
+            // Version 0.2.0 imported spread versions without their holds.
+            let lacks_hold = matches!(stored.origin, Origin::Cluster(_))
+                && stored
+                    .row
+                    .version()
+                    .is_some_and(|version| !version.is_held && !version.has_old_pins);
+            if stored.origin == Origin::Unsent || lacks_hold {
                 unsent.push(stored.row);
             }
         }

@@ -3,18 +3,26 @@
 use std::{collections::HashSet, sync::atomic::Ordering};
 
 use super::{
-    Registry, Result, check_alias, check_name,
+    Registry, RegistryError, Result, check_alias, check_name,
     rows::{Item, Origin, Row, Scope, StoredRow, decode},
+    sync::Authority,
     table::Table,
 };
-use crate::{base::cbor, cluster::Cluster, content::Content, store::Repo};
+use crate::{
+    base::{Cid, cbor},
+    cluster::Cluster,
+    content::Content,
+    store::Repo,
+};
 
 #[derive(Debug, Default)]
 pub struct Imported {
-    /// The versions that were new to the repo.
+    /// The export's versions, without those that this node knows as removed.
     pub versions: u64,
-    /// The new versions whose files the repo lacks.
+    /// The versions of which neither this node nor its cluster has a complete copy.
     pub without_files: u64,
+    /// Why the cluster does not hold the versions yet.
+    pub unsent: Option<RegistryError>,
 }
 
 /// The repo's versions and aliases; empty if it has none.
@@ -55,7 +63,7 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
         .filter_map(|stored| moved_alias(&stored.row))
         .collect();
 
-    let mut imported = Imported::default();
+    let is_member = registry.role()?.is_some();
     let mut new = Vec::new();
     for mut row in rows {
         let known = table.row(&row.key())?;
@@ -66,13 +74,14 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
             continue;
         }
 
-        let is_held = hold_if_stored(content, &mut row).await?;
+        // No export has all of a spread version, so on a member the cluster's hold stands in.
+        let was_held = row.version().is_some_and(|version| version.is_held);
+        let is_held = hold_if_stored(content, &mut row).await? || (is_member && was_held);
         if known.is_some() && !is_held {
             continue;
         }
-        if row.version().is_some() {
-            imported.versions += 1;
-            imported.without_files += u64::from(!is_held);
+        if let Item::Version(version) = &mut row.item {
+            version.is_held = is_held;
         }
         new.push(StoredRow {
             row,
@@ -81,7 +90,49 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
     }
 
     writer.put(&new).await?;
+    drop(writer);
+
+    let mut imported = Imported::default();
+    let mut incomplete = Vec::new();
+    for key in &keys {
+        if let Some(stored) = table.row(key)?
+            && let Some(version) = stored.row.version()
+        {
+            imported.versions += 1;
+            if !content.has_all_blocks(&version.id).await? {
+                incomplete.push(version.id);
+            }
+        }
+    }
+
+    imported.without_files = incomplete.len() as u64;
+    if is_member && imported.versions > 0 {
+        match Box::pin(send_to_cluster(registry, &incomplete)).await {
+            Ok(copied) => imported.without_files -= copied,
+            Err(error) => imported.unsent = Some(error),
+        }
+    }
     Ok(imported)
+}
+
+/// Gives the cluster the imported versions at once, since the user may unpin their parts next.
+/// Returns how many of `versions` have a complete copy there.
+async fn send_to_cluster(registry: &Registry, versions: &[Cid]) -> Result<u64> {
+    let Authority::Leader(cluster) = registry.sync(Scope::All).await? else {
+        return Ok(0);
+    };
+
+    let mut copied = 0;
+    for id in versions {
+        let status = Box::pin(cluster.pin_status(*id)).await?;
+        copied += u64::from(status.is_some_and(|status| status.complete() > 0));
+    }
+
+    // The holders may have given up on blocks that this import has brought.
+    if copied < versions.len() as u64 {
+        Box::pin(cluster.retry_pins()).await?;
+    }
+    Ok(copied)
 }
 
 /// Gives a version a hold of this node if all its blocks are here, and notes the outcome in the

@@ -217,9 +217,15 @@ impl Importer {
         let imported = registry::import(self.node.registry(), &exported).await?;
         if imported.without_files > 0 {
             self.state.warnings.push(format!(
-                "the files of {} of {} versions are not in this export; import the exports of the \
-                 other members too",
+                "{} of {} versions have no complete copy yet; import the exports of the other \
+                 members too. In a cluster, then wait until `ipfs-kit cluster status` is ok",
                 imported.without_files, imported.versions
+            ));
+        }
+        if let Some(error) = imported.unsent {
+            self.state.warnings.push(format!(
+                "the cluster does not hold the imported versions yet, so keep the imported pins \
+                 until another member lists the versions: {error}"
             ));
         }
         Ok(())

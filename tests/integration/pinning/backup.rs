@@ -4,7 +4,12 @@ use std::{fs, process::Output};
 
 use serde_json::json;
 
-use super::{service::Tenant, *};
+use super::{
+    service::Tenant,
+    space::{data, disk, worker},
+    spread::await_capacities,
+    *,
+};
 use crate::common::{binary, until};
 
 /// Runs a command in `folder` on one of its repos, with or without a daemon.
@@ -248,4 +253,76 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
         b"only on the worker"
     );
     assert!(backup_output.contains("repo export") && export_output.contains("cluster backup"));
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_spread_version_that_is_newer_than_the_backup_comes_back_from_the_exports() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let ok = |repo: &str, line: &str| printed(on_repo(folder.path(), repo, line), 0);
+    let names = ["w0", "w1", "w2"];
+    let small = [("IPFS_KIT_STORAGE_MAX", "32MiB")];
+
+    let master = founder(&at("master"), &[]);
+    master.json_line("cluster config set pins.target_copies 1");
+    let workers = names.map(|name| worker(&master, name, &small));
+    await_capacities(&master);
+    ok("master", "cluster backup monday.cluster");
+
+    fs::create_dir(at("files")).unwrap();
+    for number in 0..20 {
+        fs::write(at(&format!("files/{number}")), data(number, 1)).unwrap();
+    }
+    ok("master", "dataset push large files");
+    for (name, worker) in names.iter().zip(&workers) {
+        assert!(disk(worker) < 20 << 20, "the version is not spread");
+        ok(name, "dataset ls");
+        ok(name, &format!("repo export {name}.export"));
+    }
+    let lost = workers.each_ref().map(|it| it.peer.clone()).join(" ");
+    for member in workers.into_iter().chain([master]) {
+        fs::remove_dir_all(member.kill()).unwrap();
+    }
+
+    ok("master", "cluster restore monday.cluster");
+    let master = lone(&at("master"), &[]);
+    ok("master", &format!("cluster remove {lost} --force"));
+    let workers = names.map(|name| worker(&master, name, &small));
+    await_capacities(&master);
+    let is_healthy = || {
+        master
+            .run(&["cluster", "status", "--check"])
+            .status
+            .success()
+    };
+    until("the empty cluster is healthy", is_healthy);
+
+    let messages = ["w0", "w1"].map(|name| ok(name, &format!("repo import {name}.export")));
+    until("a version without its files is unhealthy", || !is_healthy());
+    for message in messages {
+        assert!(message.contains("no complete copy yet"), "{message}");
+    }
+
+    ok("w2", "repo import w2.export");
+    until("the version has its copies", is_healthy);
+    for worker in &workers {
+        for cid in own_pins(worker).lines() {
+            worker.ok(&["pin", "rm", cid]);
+        }
+    }
+    master.json_line("cluster gc");
+
+    // A node without a cluster puts the version together too.
+    ok("alone", "init");
+    let messages = names.map(|name| ok("alone", &format!("repo import {name}.export")));
+    let warns = messages.map(|message| message.contains("no complete copy yet"));
+    assert_eq!(warns, [true, true, false]);
+
+    for repo in ["master", "alone"] {
+        ok(repo, &format!("dataset pull large -o {repo}.pulled"));
+        for number in 0..20 {
+            assert!(fs::read(at(&format!("{repo}.pulled/{number}"))).unwrap() == data(number, 1));
+        }
+    }
 }
