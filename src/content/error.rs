@@ -108,6 +108,15 @@ pub enum ContentError {
         /// The missing CID.
         cid: Box<Cid>,
     },
+    /// Blocks were not removed, because it is unknown whether the cluster's pins need them.
+    #[error("{message}")]
+    #[non_exhaustive]
+    KeptForCluster {
+        /// [`Kind::Offline`] without an answer from the leader, and [`Kind::Conflict`] otherwise.
+        kind: Kind,
+        /// What was kept, why, and the remedy.
+        message: String,
+    },
     /// The block was read but is not stored.
     #[error(
         "failed to store {cid}: storage is full, or the disk is failing (see the log). Remove \
@@ -219,6 +228,7 @@ impl HasKind for ContentError {
             ContentError::Exists { .. } | ContentError::StillKept { .. } => Kind::Conflict,
             ContentError::KeptMissing { .. } | ContentError::Tar { .. } => Kind::Corrupt,
             ContentError::Import { source, .. } => source.kind(),
+            ContentError::KeptForCluster { kind, .. } => *kind,
             ContentError::NotStored { .. } => Kind::Busy,
             ContentError::Internal { .. } => Kind::Bug,
         }

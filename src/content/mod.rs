@@ -46,6 +46,7 @@ mod many_files;
 pub mod mfs;
 mod open;
 mod options;
+mod outline;
 mod parts;
 mod pin_verify;
 mod pins;
@@ -91,7 +92,7 @@ pub use extract::{extract, extract_tar};
 #[cfg(not(fuzzing))]
 pub(crate) use extract::{set_attributes, timestamps};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
-pub(crate) use gc::PinnedBlocks;
+pub(crate) use gc::{ClusterNeeds, PinnedBlocks, Unknown};
 pub use ignore_rules::IgnoreRules;
 pub(crate) use links::{LinkWalk, Repeats};
 pub use ls::{LsEntry, LsOptions};
@@ -143,6 +144,7 @@ pub struct Content {
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
     sweep_lock: gc::SweepLock,
+    cluster_needs: gc::SharedNeeds,
 }
 
 impl Content {
@@ -165,6 +167,7 @@ impl Content {
             files: Arc::new(mfs::TreeState::new()),
             collection_lock: gc::CollectionLock::default(),
             sweep_lock: gc::SweepLock::default(),
+            cluster_needs: gc::SharedNeeds::default(),
         }
     }
 

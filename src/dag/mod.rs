@@ -28,6 +28,7 @@ pub mod file;
 pub(crate) mod fuzz;
 #[doc(hidden)]
 pub mod hamt;
+pub(crate) mod outline;
 mod params;
 pub(crate) mod parts;
 #[doc(hidden)]

@@ -6,8 +6,9 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{
-    Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_settings::Adopter,
-    dht_store::KvDhtStore, reprovide, retrieval, storage_limit, subscriptions::Subscriptions,
+    Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_needs::LeaderNeeds,
+    cluster_settings::Adopter, dht_store::KvDhtStore, reprovide, retrieval, storage_limit,
+    subscriptions::Subscriptions,
 };
 use crate::{
     base::{
@@ -223,6 +224,7 @@ impl NodeBuilder {
             runner,
         } = if self.offline {
             let content = with_block_timeout(Content::new(repo.clone(), None, None), &config);
+            LeaderNeeds::install(&content);
             let runner = self
                 .handlers
                 .has_programs()
@@ -472,6 +474,7 @@ async fn assemble(
         Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())),
         config,
     );
+    let needs = LeaderNeeds::install(&content);
 
     // A node starts on a full disk too.
     if let Ok(dir) = repo.scratch() {
@@ -492,6 +495,7 @@ async fn assemble(
     };
     let cluster = Cluster::start(options, tasks).await?;
     routing.set_locator(Arc::new(retrieval::ClusterLocator(cluster.clone())));
+    needs.connect(&cluster, tasks);
 
     Ok(OnlineServices {
         content,

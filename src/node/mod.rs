@@ -6,6 +6,7 @@
 
 mod bootstrap;
 mod builder;
+mod cluster_needs;
 mod cluster_settings;
 mod dht_store;
 pub(crate) mod diagnostics;

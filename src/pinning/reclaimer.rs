@@ -168,12 +168,8 @@ impl Reclaimer {
     /// Reclaims the roots that were released at least `grace` ago, as far as the cluster can do
     /// without them. Returns how long the collection took.
     async fn reclaim(&mut self, grace: Duration) -> Result<Duration, PinningError> {
-        let mut leftovers = HashSet::new();
         let mut rows = Vec::new();
         for row in self.pins().listed(RootList::Released).await? {
-            if row.state == RootState::Leftover {
-                leftovers.insert(row.root);
-            }
             if Duration::from_millis(row.age_ms()) >= grace && self.pins().get(&row.root)?.is_none()
             {
                 rows.push(row);
@@ -184,13 +180,18 @@ impl Reclaimer {
             return Ok(Duration::ZERO);
         }
 
-        let mut verdicts = self.cluster.verdicts(roots(&rows)).await?;
-        verdicts.uncopied.retain(|root| !leftovers.contains(root));
-        let due: Vec<ListedRoot> = std::iter::zip(rows, verdicts.each)
-            .filter_map(|(row, verdict)| {
-                (verdict.is_dispensable() || row.state == RootState::Leftover).then_some(row)
-            })
-            .collect();
+        let verdicts = self.cluster.verdicts(roots(&rows)).await?;
+        let mut due = Vec::new();
+        let mut abandoned = HashSet::new();
+        for (row, verdict) in std::iter::zip(rows, verdicts.each) {
+            let is_leftover = row.state == RootState::Leftover;
+            if is_leftover && verdict == Verdict::Lacking {
+                abandoned.insert(row.root);
+            }
+            if is_leftover || verdict.is_dispensable() {
+                due.push(row);
+            }
+        }
         if due.is_empty() {
             return Ok(Duration::ZERO);
         }
@@ -198,13 +199,13 @@ impl Reclaimer {
         let started = time::now();
         let reclaimed = self
             .content
-            .reclaim(due, verdicts.uncopied)
+            .reclaim(due, abandoned)
             .await
             .unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to reclaim released blocks");
                 Default::default()
             });
-        let took = started.elapsed();
+        let took = started.elapsed().saturating_sub(reclaimed.waited);
 
         if reclaimed.blocks > 0 {
             self.has_archived_garbage |= reclaimed.frees_packs;

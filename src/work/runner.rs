@@ -43,7 +43,10 @@ use crate::{
     content::{
         CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Purpose, Throttle,
     },
-    dag::{parts::Part, pb::PbNode},
+    dag::{
+        pb::PbNode,
+        {outline::Children, parts::Part},
+    },
     store::pins::{HoldGuard, Owner, OwnerKind},
 };
 
@@ -660,6 +663,16 @@ impl DataPlane for TaskRunner {
     fn guard(&self, roots: Vec<Cid>) -> BoxFuture<'static, Result<Vec<HoldGuard>, ClusterError>> {
         let content = self.content.clone();
         Box::pin(async move { content.hold_all(&roots).await.map_err(storage) })
+    }
+
+    fn stored_children(&self, cid: Cid) -> BoxFuture<'static, Result<Children, ClusterError>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.stored_children(cid).await.map_err(storage) })
+    }
+
+    fn fetch_children(&self, cids: Vec<Cid>, limit: Duration) -> BoxFuture<'static, Vec<Children>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.fetch_children(&cids, limit).await })
     }
 
     fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {

@@ -14,15 +14,16 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{refused, storage};
-use crate::cluster::pins::space;
+use crate::cluster::pins::{needed, space};
 use crate::cluster::state::{
     catalog::{Change, Entry, Owner},
     group::Pool,
 };
 use crate::cluster::{Cluster, ClusterError};
+use crate::dag::outline::Fingerprint;
 use crate::store::pins::RootList;
 
-pub(crate) use crate::cluster::link::space_messages::{Collected, Verdict, Verdicts};
+pub(crate) use crate::cluster::link::space_messages::{Collected, Needed, Verdict, Verdicts};
 
 /// The roots of a call with more than this many are not measured; their holders refuse those that
 /// do not fit.
@@ -166,6 +167,14 @@ impl Cluster {
             });
         }
         space::verdicts(&*self.link()?, roots).await
+    }
+
+    /// Which of these blocks the pins without a complete copy need.
+    pub(crate) async fn needed_blocks(
+        &self,
+        blocks: &[Fingerprint],
+    ) -> Result<Needed, ClusterError> {
+        needed::ask(&*self.link()?, blocks).await
     }
 
     /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are

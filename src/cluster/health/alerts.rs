@@ -9,8 +9,8 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     Member, MemberState,
     alerts::{
-        Alert, Alerts, UnreachedMasters, draining, duplicate_name, duplicated, failed_copies,
-        few_holders, low_disk, outdated, problems, under_replicated,
+        Alert, Alerts, UnreachedMasters, deletions_paused, draining, duplicate_name, duplicated,
+        failed_copies, few_holders, low_disk, outdated, problems, under_replicated,
     },
     view::{MemberStatus, ShownState},
 };
@@ -178,11 +178,13 @@ impl Monitor {
             .filter(|fitness| !matches!(fitness, Fitness::Lost | Fitness::Leaving))
             .count();
         alerts.extend(few_holders(eligible, min));
+        alerts.extend(self.pins.progress.needed.obstacle().map(deletions_paused));
 
         let census = self.pins.progress.census.borrow();
         alerts.extend(under_replicated(
             census.under_replicated,
             census.unavailable,
+            census.first_unavailable,
             eligible < copies.target,
         ));
         alerts.extend(

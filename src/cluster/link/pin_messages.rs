@@ -224,6 +224,11 @@ pub struct ReplicaStatus {
 }
 
 impl ReplicaStatus {
+    /// Whether the holder is running, but has not reported to this leader yet.
+    pub(crate) fn is_unreported(&self) -> bool {
+        self.is_away() && self.reason.is_some()
+    }
+
     pub(crate) fn state(&self) -> ReplicaState {
         ReplicaState::from_name(&self.state)
     }

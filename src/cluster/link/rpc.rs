@@ -1,4 +1,4 @@
-//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.4.0`). A stream carries one request and
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.5.0`). A stream carries one request and
 //! one response; a join takes two round trips.
 //!
 //! Every call but a join carries the caller's certificate, which must name the authenticated peer
@@ -14,7 +14,7 @@ use super::pin_messages::{
 };
 use super::registry_messages::{RegistryPage, RegistryRequest};
 use super::rollout_messages::{self, RolloutRequest, RolloutResponse};
-use super::space_messages::{SpaceRequest, SpaceResponse};
+use super::space_messages::{self, SpaceRequest, SpaceResponse};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role};
 use crate::cluster::local::member_values::MemberValues;
@@ -48,8 +48,16 @@ pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
 pub(crate) const PROTOCOL_1_3: &str = "/ipfs-kit/cluster/1.3.0";
 /// The version that adds the calls about holds, disk space and the registry.
 pub(crate) const PROTOCOL_1_4: &str = "/ipfs-kit/cluster/1.4.0";
+/// The version that adds the calls about the blocks that pins without a copy need.
+pub(crate) const PROTOCOL_1_5: &str = "/ipfs-kit/cluster/1.5.0";
 /// The versions that this build serves.
-pub(crate) const PROTOCOLS: &[&str] = &[PROTOCOL_1_4, PROTOCOL_1_3, PROTOCOL_1_1, PROTOCOL];
+pub(crate) const PROTOCOLS: &[&str] = &[
+    PROTOCOL_1_5,
+    PROTOCOL_1_4,
+    PROTOCOL_1_3,
+    PROTOCOL_1_1,
+    PROTOCOL,
+];
 /// The largest call, in bytes: forwarded requests of one log entry fit.
 pub const MAX_CALL_BYTES: usize = 320 * 1024;
 /// The largest response, in bytes: the status of 10,000 members fits.
@@ -282,6 +290,7 @@ impl RpcRequest {
             RpcRequest::Members(request) if request.needs_1_4() => &[PROTOCOL_1_4],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Registry(_) => &[PROTOCOL_1_4],
+            RpcRequest::Space(request) if request.needs_1_5() => &[PROTOCOL_1_5],
             RpcRequest::Space(_) | RpcRequest::Rollout(_) => &[PROTOCOL_1_4],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
@@ -391,6 +400,9 @@ impl RpcRequest {
             RpcRequest::Batch(request) => request.wait_ms(),
             RpcRequest::Holds(request) if request.walks() => Some(hold_messages::WAIT_MS),
             RpcRequest::Rollout(_) => Some(rollout_messages::WAIT_MS),
+            RpcRequest::Space(SpaceRequest::Needed(_)) | RpcRequest::CopiesElsewhere(_) => {
+                Some(space_messages::TRACE_WAIT_MS)
+            }
             _ => None,
         }
     }

@@ -3,9 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::Cid;
+use crate::dag::outline::{Children, Fingerprint};
 
 /// The most roots of one [`SpaceRequest::Verdicts`], and of [`Verdicts::uncopied`].
 pub const MAX_ROOTS: usize = 1_000;
+/// The most blocks of one [`SpaceRequest::Needed`].
+pub const MAX_FINGERPRINTS: usize = 30_000;
+/// How long the leader may follow links before it answers, in milliseconds.
+pub const TRACE_WAIT_MS: u32 = 15_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -16,6 +21,19 @@ pub enum SpaceRequest {
     Capacity,
     /// From a master: collects garbage.
     Collect,
+    /// To the leader: which of these blocks the pins without a complete copy need.
+    Needed(Vec<Fingerprint>),
+    /// From a master: the links of those blocks that the member stores.
+    Links(Vec<Cid>),
+    /// From a master: the links of those blocks that the member can fetch within seconds.
+    FetchLinks(Vec<Cid>),
+}
+
+impl SpaceRequest {
+    /// Whether protocol 1.4.0 lacks the request.
+    pub(super) fn needs_1_5(&self) -> bool {
+        matches!(self, Self::Needed(_) | Self::Links(_) | Self::FetchLinks(_))
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,6 +43,18 @@ pub enum SpaceResponse {
     /// A capacity in bytes; `None` if there is no limit.
     Limit(Option<u64>),
     Collected(Collected),
+    Needed(Needed),
+    /// The links of the first blocks of the request, one at least.
+    Links(Vec<Children>),
+}
+
+/// The blocks that a member must not delete.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Needed {
+    Blocks(Vec<Fingerprint>),
+    /// Any block may be needed, for this reason.
+    Unknown(String),
 }
 
 /// The replication state of a root, which decides whether the caller may drop its blocks.
@@ -53,7 +83,7 @@ pub struct Verdicts {
     pub log: u64,
     /// One verdict for each root of the request, in the same order.
     pub each: Vec<Verdict>,
-    /// Pins without any complete copy. They may be parts of the roots.
+    /// Some pins without a complete copy, for members that do not send [`SpaceRequest::Needed`].
     pub uncopied: Vec<Cid>,
 }
 

@@ -10,7 +10,7 @@ use crate::cluster::model::{
     ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput,
     setting::ClusterKey, timing::Timing,
 };
-use crate::dag::parts::Part;
+use crate::dag::{outline::Children, parts::Part};
 use crate::net::Net;
 use crate::store::{Repo, pins::TemporaryPin};
 
@@ -205,6 +205,22 @@ pub trait DataPlane: Send + Sync + 'static {
         _roots: Vec<Cid>,
     ) -> BoxFuture<'static, Result<Vec<TemporaryPin>, ClusterError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// The children of a block, if it is stored.
+    #[doc(hidden)]
+    fn stored_children(&self, _cid: Cid) -> BoxFuture<'static, Result<Children, ClusterError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// The children of each block that peers send within `timeout`. The blocks are not stored.
+    #[doc(hidden)]
+    fn fetch_children(
+        &self,
+        cids: Vec<Cid>,
+        _timeout: Duration,
+    ) -> BoxFuture<'static, Vec<Children>> {
+        Box::pin(async move { vec![None; cids.len()] })
     }
 
     /// Collects garbage, and returns the number of removed blocks.

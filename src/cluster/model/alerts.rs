@@ -12,7 +12,7 @@ use super::{
     view::{MemberStatus, ShownState},
 };
 use crate::base::{
-    PeerId, Role,
+    Cid, PeerId, Role,
     units::{format_size, plural},
 };
 
@@ -32,7 +32,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 18] = [
+pub(in crate::cluster) const ALL: [&str; 19] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -51,6 +51,7 @@ pub(in crate::cluster) const ALL: [&str; 18] = [
     "name-duplicated",
     "members-stranded",
     "privacy-gap",
+    "deletions-paused",
 ];
 /// The names of the alerts that only the leader can detect; [`problems`] finds the others.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
@@ -288,10 +289,11 @@ pub(in crate::cluster) fn lacking_copies(pins: u64, unavailable: u64) -> Option<
 }
 
 /// The alert for pins with fewer copies than their target. `few_members` says that the cluster has
-/// too few holders to reach it.
+/// too few holders to reach it. `example` is a pin without any copy.
 pub(in crate::cluster) fn under_replicated(
     pins: u64,
     unavailable: u64,
+    example: Option<Cid>,
     few_members: bool,
 ) -> Option<Alert> {
     let counts = lacking_copies(pins, unavailable)?;
@@ -301,9 +303,20 @@ pub(in crate::cluster) fn under_replicated(
         "`ipfs-kit cluster pin status CID` shows the cause"
     };
 
-    let message =
+    let mut message =
         format!("{counts}: see `ipfs-kit cluster pin ls --state under-replicated`; {remedy}");
+    if let Some(pin) = example {
+        message.push_str(&format!(
+            ". {pin} has no copy, so members keep what they have of it"
+        ));
+    }
     Some(alert("pins-under-replicated", None, message))
+}
+
+/// The alert for a cluster whose members cannot free space.
+pub(in crate::cluster) fn deletions_paused(reason: String) -> Alert {
+    let message = format!("members neither reclaim space nor collect garbage, because {reason}");
+    alert("deletions-paused", None, message)
 }
 
 /// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full

@@ -11,7 +11,7 @@ use super::{
     PinTracker,
     status::{groups_for, of_copied, only_pins, page, statuses, under_replicated_groups},
 };
-use crate::base::{NodeId, PeerId, time};
+use crate::base::{Cid, NodeId, PeerId, time};
 use crate::cluster::link::pin_messages::{CopiesResponse, PAGE, PinState, PinStatus};
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::settings;
@@ -32,6 +32,7 @@ pub struct Census {
     pub under_replicated: u64,
     /// Under-replicated pins without a copy on a reachable member.
     pub unavailable: u64,
+    pub first_unavailable: Option<Cid>,
     /// By member: how many pins below their target it has failed to copy, and one reason.
     pub failed: BTreeMap<PeerId, (usize, String)>,
 }
@@ -39,7 +40,10 @@ pub struct Census {
 impl Census {
     fn add(&mut self, status: &PinStatus) {
         self.under_replicated += u64::from(PinState::UnderReplicated.matches(status));
-        self.unavailable += u64::from(PinState::Unavailable.matches(status));
+        if PinState::Unavailable.matches(status) {
+            self.unavailable += 1;
+            self.first_unavailable.get_or_insert(status.cid);
+        }
     }
 }
 

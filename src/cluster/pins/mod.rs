@@ -14,8 +14,9 @@
 //! - [`status`] and [`census`] find the pins that lack copies.
 //! - [`catalog`] and [`listing`] serve names, labels and owners, and [`holds`] answers `why` and
 //!   `cluster usage`.
-//! - [`space`] decides what members may reclaim, [`buckets`] finds copies that share an S3 bucket,
-//!   and [`rollout`] checks whether members can be stopped or replaced.
+//! - [`space`] decides which roots members may reclaim, and [`needed`] which blocks they must keep.
+//! - [`buckets`] finds copies that share an S3 bucket, and [`rollout`] checks whether members can be
+//!   stopped or replaced.
 
 mod accounts;
 mod audit;
@@ -27,6 +28,7 @@ pub mod groups;
 pub mod holds;
 mod leader;
 mod listing;
+pub mod needed;
 mod origins;
 pub mod parts;
 pub mod placement;

@@ -61,6 +61,8 @@ struct Reporter {
 pub struct Progress {
     pub(in crate::cluster) groups: watch::Sender<Groups>,
     pub(in crate::cluster) census: watch::Sender<Census>,
+    pub(in crate::cluster) needed: super::needed::NeededBlocks,
+    pub(super) catch_ups: super::groups::follower::CatchUps,
     pub(super) buckets: MemberBuckets,
     pub(super) capacities: super::parts::limits::CapacityCache,
     pub(super) shown: super::shown::ShownLinks,

@@ -3,6 +3,7 @@
 
 use super::{
     PinTracker,
+    needed::departure,
     placement::Fitness,
     roll_call::RollCall,
     status::{Row, of_copied, page, pin_with, under_replicated_groups},
@@ -140,8 +141,8 @@ async fn copied_pins(
         .collect())
 }
 
-/// Refuses if a pin without any copy is being copied from this member, which is not one of its
-/// holders.
+/// Refuses if a pin without any copy is being copied from this member: it has the root without
+/// being a holder, or is alone in having some block.
 pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result<(), ClusterError> {
     let Some(member) = tracker.raft.state().member(node).map_err(storage)? else {
         return Ok(());
@@ -167,10 +168,18 @@ pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result
         }
 
         if next.is_none() {
-            return Ok(());
+            break;
         }
         after = next;
         tokio::task::yield_now().await;
+    }
+
+    match departure::objection(tracker, &[member.peer]).await? {
+        Some(objection) => Err(refused(
+            Kind::Conflict,
+            format!("{objection}, or pass `--force` to accept the loss"),
+        )),
+        None => Ok(()),
     }
 }
 
@@ -183,10 +192,7 @@ fn only_source(member: PeerId, cid: Cid, pin: &PinStatus) -> ClusterError {
     );
 
     // The caller asks again while a new leader waits for the holders' reports.
-    let is_unreported = pin
-        .replicas
-        .iter()
-        .any(|copy| copy.is_away() && copy.reason.is_some());
+    let is_unreported = pin.replicas.iter().any(|copy| copy.is_unreported());
     let kind = if is_unreported {
         Kind::Offline
     } else {
@@ -248,6 +254,10 @@ async fn objections(
             "at least {} more would lack copies",
             endangered.len() - MAX_NAMED
         ));
+    }
+
+    if destroy && objections.is_empty() {
+        objections.extend(departure::objection(tracker, peers).await?);
     }
     Ok(objections)
 }

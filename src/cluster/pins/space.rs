@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{PinTracker, Replicator, parts::survey::survey, status::status_of};
+use super::{PinTracker, Replicator, needed::sources, parts::survey::survey, status::status_of};
 use crate::base::{Cid, Kind, PeerId, Role};
 use crate::cluster::link::{
     Link, Response, RpcRequest, RpcResponse,
@@ -38,6 +38,17 @@ pub async fn answer(
         (SpaceRequest::Collect, _) => {
             from.require(Role::Master)?;
             SpaceResponse::Collected(collect(member).await?)
+        }
+        (SpaceRequest::Links(cids), _) => {
+            from.require(Role::Master)?;
+            SpaceResponse::Links(sources::answer_links(&*member.data, cids).await?)
+        }
+        (SpaceRequest::FetchLinks(cids), _) => {
+            from.require(Role::Master)?;
+            SpaceResponse::Links(sources::answer_fetch(&*member.data, cids).await)
+        }
+        (SpaceRequest::Needed(blocks), Some(leader)) => {
+            SpaceResponse::Needed(leader.needed(blocks).await?)
         }
         (_, None) => return Ok(member.link.redirect()),
         // Members delete what is unpinned, so the state must have every acknowledged pin.

@@ -315,7 +315,11 @@ async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
             let evicting =
                 async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
             let listing = privacy::leader::run(&roster, &master.raft);
-            let placing = futures::future::join(master.pins.lead(), master.pins.maintain_parts());
+            let placing = futures::future::join3(
+                master.pins.lead(),
+                master.pins.maintain_parts(),
+                master.pins.maintain_traces(),
+            );
             let alerting = master.watch_alerts();
             tokio::join!(biased; master.members.lead(), placing, alerting, evicting, listing);
         };

@@ -7,6 +7,7 @@
 
 mod cold;
 mod jose;
+mod needed;
 mod reclaim;
 #[cfg(test)]
 mod tests;
@@ -28,14 +29,19 @@ use tokio::{
     },
 };
 
-pub(crate) use self::cold::PinnedBlocks;
+pub(super) use self::needed::SharedNeeds;
+use self::needed::{Clearance, Cleared};
+pub(crate) use self::{
+    cold::PinnedBlocks,
+    needed::{ClusterNeeds, Unknown},
+};
 use super::{
     Content, ContentError, PinEntry,
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},
 };
 use crate::{
-    base::{Cid, Codec, cid::Multihash, time},
-    dag,
+    base::{Cid, Codec, Kind, cid::Multihash, time, units::plural},
+    dag::{self, outline::Fingerprint},
     store::{
         Pin, PinKind, StoreError,
         blocks::{Collection, MarkStep, Marker, RemovalGeneration, SLICE, TIDY_PERCENT},
@@ -69,6 +75,9 @@ impl Content {
     /// stream has the removed CIDs with the raw codec, as blocks are stored by hash; dropping it
     /// stops the collection. When a pinned or held block is missing, its links are unknown: the
     /// collection fails and removes nothing.
+    ///
+    /// A member of a cluster also keeps the blocks of pins that have no complete copy yet. If it
+    /// cannot find out which those are, it keeps the cluster's content and fails.
     pub fn collect(
         &self,
     ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
@@ -170,12 +179,29 @@ impl Content {
                     }
                 },
             )?;
+
+            let mut removable = cids.clone();
+            removable.retain(|cid| !kept.contains_key(cid.hash()));
+            if let Some(clearance) = Clearance::new(&content, &runtime) {
+                let asked = removable.iter().map(Fingerprint::of).collect();
+                let cleared = clearance.ask(&mut collection, asked)?;
+                let reason = match &cleared.unanswered {
+                    Some(reason) => format!("a cluster pin may need it, and {reason}"),
+                    None => "needed by a cluster pin that has no complete copy yet".to_owned(),
+                };
+
+                let is_kept =
+                    |cid: &mut Cid| !cleared.allows(cid) || collection.marker().keeps(cid);
+                for cid in removable.extract_if(.., is_kept) {
+                    kept.insert(*cid.hash(), reason.clone());
+                }
+            }
             check_cancelled()?;
 
             let removed: HashSet<Multihash> = {
                 let _exclusive = content.sweep_lock.blocking_write();
                 collection
-                    .remove_these(&cids)?
+                    .remove_these(&removable)?
                     .iter()
                     .map(|cid| *cid.hash())
                     .collect()
@@ -428,11 +454,59 @@ impl CollectionRun {
         };
         walk.mark_roots(&self.content, || self.check_cancelled(), on_marked)?;
 
+        let (cleared, failure) = self.ask_cluster(&mut collection)?;
         let removed = {
             let _exclusive = self.content.sweep_lock.blocking_write();
-            self.sweep(&collection)?
+            self.sweep(&collection, cleared.as_ref())?
         };
         drop(collection);
+
+        self.free_space(removed, pins_lack_blocks)?;
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// On a member, asks which of the unreachable blocks may be removed. Also returns the error
+    /// with which the collection ends if it keeps blocks for lack of an answer.
+    fn ask_cluster(
+        &self,
+        collection: &mut Collection,
+    ) -> Result<(Option<Cleared>, Option<ContentError>), ContentError> {
+        let Some(clearance) = Clearance::new(&self.content, &self.runtime) else {
+            return Ok((None, None));
+        };
+
+        let mut unreachable = HashSet::new();
+        for _ in 0..SWEEP_ROUNDS {
+            let locations = collection.dead();
+            for slice in locations.chunks(SLICE) {
+                self.check_cancelled()?;
+                unreachable.extend(collection.cids_at(slice)?.iter().map(Fingerprint::of));
+            }
+            if unreachable.len() >= locations.len() {
+                break;
+            }
+        }
+
+        let asked = unreachable.len();
+        let cleared = clearance.ask(collection, unreachable)?;
+        let kept = asked.saturating_sub(collection.dead().len());
+        let failure = match &cleared.unanswered {
+            Some(reason) if kept > 0 => Some(ContentError::KeptForCluster {
+                kind: Kind::Offline,
+                message: format!(
+                    "removed this node's own garbage, but kept {} of the cluster, because only the \
+                     leader knows whether a pin needs them: {reason}",
+                    plural(kept, "released block")
+                ),
+            }),
+            _ => None,
+        };
+        Ok((Some(cleared), failure))
+    }
+
+    /// Frees the space of the removed blocks, on disk and in the archive.
+    fn free_space(&self, removed: u64, pins_lack_blocks: bool) -> Result<(), ContentError> {
+        let blocks = self.content.repo.blocks();
         if removed > 0 {
             self.runtime.block_on(blocks.sync())?;
         }
@@ -515,13 +589,19 @@ impl CollectionRun {
     }
 
     /// Removes unreachable blocks, reports them, and returns their number.
-    fn sweep(&self, collection: &Collection) -> Result<u64, ContentError> {
+    fn sweep(
+        &self,
+        collection: &Collection,
+        cleared: Option<&Cleared>,
+    ) -> Result<u64, ContentError> {
+        let is_cleared = |cid: &Cid| cleared.is_none_or(|cleared| cleared.allows(cid));
+
         let mut removed = 0;
         for _ in 0..SWEEP_ROUNDS {
             let before = removed;
             for slice in collection.dead().chunks(SLICE) {
                 self.check_cancelled()?;
-                for cid in collection.remove(slice)? {
+                for cid in collection.remove_if(slice, &is_cleared)? {
                     removed += 1;
                     self.report_removed(cid)?;
                 }

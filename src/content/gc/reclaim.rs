@@ -2,20 +2,26 @@
 //! [`Content::reclaim`].
 //!
 //! Beside the holds it marks users' own roots, inherited roots, the released roots that are not
-//! due, and everything that any other stored block links to.
+//! due, and everything that any other stored block links to. A member then asks which of the rest
+//! are [`needed`](super::needed).
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{MarkWalk, Marked, NEAR_LIMIT_PERCENT, RootClass, check_caller};
+use super::{Clearance, MarkWalk, Marked, NEAR_LIMIT_PERCENT, RootClass, check_caller};
 use crate::{
-    base::{Cid, Codec, spawn_blocking},
+    base::{Cid, Codec, spawn_blocking, time},
     content::{
         CidSet, Content, ContentError, by_hash,
         links::{StoredBlocks, is_invalid_block},
     },
-    dag::parts::is_manifest,
+    dag::{outline::Fingerprint, parts::is_manifest},
     store::{
         blocks::{Collection, Marker, TIDY_PERCENT},
         pins::{ListedRoot, RootList, RootState},
@@ -35,14 +41,17 @@ pub(crate) struct Reclaimed {
     /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a
     /// pack may have.
     pub frees_packs: bool,
+    /// The time spent waiting for the leader.
+    pub waited: Duration,
 }
 
 impl Content {
-    /// Removes the blocks that only the `due` released roots reach, except those below `needed`.
+    /// Removes the blocks that only the `due` released roots reach, and that no pin needs.
+    /// `abandoned` has those of them whose copy did not fit here, and that no member is copying.
     pub(crate) async fn reclaim(
         &self,
         due: Vec<ListedRoot>,
-        needed: Vec<Cid>,
+        abandoned: HashSet<Cid>,
     ) -> Result<Reclaimed, ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let (caller, _waiting) = oneshot::channel();
@@ -50,11 +59,13 @@ impl Content {
             content: self.offline(),
             runtime: Handle::current(),
             caller,
+            abandoned,
+            waited: Cell::default(),
         };
 
         let reclaiming = spawn_blocking(move || {
             let _lock = lock;
-            run.execute(due, needed)
+            run.execute(due)
         });
         reclaiming.await.map_err(ContentError::joined)?
     }
@@ -114,10 +125,12 @@ struct ReclaimRun {
     runtime: Handle,
     /// Closed when the caller drops its future.
     caller: oneshot::Sender<()>,
+    abandoned: HashSet<Cid>,
+    waited: Cell<Duration>,
 }
 
 impl ReclaimRun {
-    fn execute(&self, due: Vec<ListedRoot>, needed: Vec<Cid>) -> Result<Reclaimed, ContentError> {
+    fn execute(&self, due: Vec<ListedRoot>) -> Result<Reclaimed, ContentError> {
         let repo = &self.content.repo;
         let archived = repo.blocks().archived().blocks;
         let mut collection = repo.blocks().collect()?;
@@ -133,9 +146,7 @@ impl ReclaimRun {
 
         // After the holds, so that a root that is released in between is in one of the two.
         let due = self.mark_listed(&mut collection, due)?;
-        let has_unlisted_roots =
-            !needed.is_empty() || had_operations || !repo.pins().roots_under_way().is_empty();
-        self.mark(&mut collection, needed)?;
+        let has_unlisted_roots = had_operations || !repo.pins().roots_under_way().is_empty();
 
         let (kept, unkept): (Vec<_>, Vec<_>) = due
             .into_iter()
@@ -152,7 +163,7 @@ impl ReclaimRun {
         let removed = if candidates.is_empty() {
             0
         } else {
-            self.sweep(&mut collection, candidates, &spared)?
+            self.sweep(&mut collection, &unkept, candidates, &spared)?
         };
         drop(collection);
 
@@ -172,6 +183,7 @@ impl ReclaimRun {
         Ok(Reclaimed {
             blocks: removed,
             frees_packs: !holds_lack_blocks && repo.blocks().archived().blocks < archived,
+            waited: self.waited.get(),
         })
     }
 
@@ -265,6 +277,7 @@ impl ReclaimRun {
     fn sweep(
         &self,
         collection: &mut Collection,
+        rows: &[ListedRoot],
         mut candidates: Vec<Cid>,
         spared: &CidSet,
     ) -> Result<usize, ContentError> {
@@ -276,7 +289,8 @@ impl ReclaimRun {
         let others = collection.unmarked_branches(|cid| !released.contains(&by_hash(cid)))?;
         self.mark(collection, others)?;
 
-        candidates.retain(|cid| !spared.contains(cid));
+        candidates.retain(|cid| !spared.contains(cid) && !collection.marker().keeps(cid));
+        self.retain_unneeded(collection, rows, &mut candidates)?;
 
         // A running addition protects young blocks, but not the blocks that lead to them.
         let pins = self.content.repo.pins();
@@ -304,6 +318,65 @@ impl ReclaimRun {
         // From the leaves up, so that after a crash the listed roots lead to the rest.
         candidates.reverse();
         Ok(collection.remove_these(&candidates)?.len())
+    }
+
+    /// Takes the blocks that the cluster needs out of the `candidates` below `rows`.
+    fn retain_unneeded(
+        &self,
+        collection: &mut Collection,
+        rows: &[ListedRoot],
+        candidates: &mut Vec<Cid>,
+    ) -> Result<(), ContentError> {
+        let Some(clearance) = Clearance::new(&self.content, &self.runtime) else {
+            return Ok(());
+        };
+
+        let exempt = self.leaves_of_abandoned(&clearance, collection, rows, candidates)?;
+        let asked = candidates
+            .iter()
+            .filter(|cid| !exempt.contains(cid))
+            .map(Fingerprint::of)
+            .collect();
+
+        let began = time::now();
+        let cleared = clearance.ask(collection, asked)?;
+        self.waited
+            .set(time::now().saturating_duration_since(began));
+
+        if cleared.unanswered.is_some() {
+            candidates.clear();
+        }
+        candidates.retain(|cid| cleared.allows(cid) || exempt.contains(cid));
+        Ok(())
+    }
+
+    /// The leaves that only abandoned copies have brought. They are removed although their pin has
+    /// no copy: a member that has sent them keeps its own, and otherwise a pin that fits nowhere
+    /// would fill every disk.
+    fn leaves_of_abandoned(
+        &self,
+        clearance: &Clearance<'_>,
+        collection: &mut Collection,
+        rows: &[ListedRoot],
+        candidates: &[Cid],
+    ) -> Result<CidSet, ContentError> {
+        let mut leaves = CidSet::default();
+        let mut others = rows.to_vec();
+        others.retain(|row| !self.abandoned.contains(&row.root));
+        if others.len() == rows.len() {
+            return Ok(leaves);
+        }
+
+        let of_others = self
+            .runtime
+            .block_on(self.unmarked_below(collection, &others))?;
+        let of_others: HashSet<Fingerprint> = of_others.iter().map(Fingerprint::of).collect();
+        for cid in candidates {
+            if !of_others.contains(&Fingerprint::of(cid)) && clearance.links(cid)?.is_empty() {
+                leaves.insert(cid);
+            }
+        }
+        Ok(leaves)
     }
 
     fn check_cancelled(&self) -> Result<(), ContentError> {

@@ -486,6 +486,23 @@ impl Collection {
         self.remove_unreachable(self.read_at_locations(locations)?)
     }
 
+    /// As [`Collection::remove`], for the blocks that pass `filter`.
+    pub(crate) fn remove_if(
+        &self,
+        locations: &[u64],
+        filter: &dyn Fn(&Cid) -> bool,
+    ) -> Result<Vec<Cid>, StoreError> {
+        let mut blocks = self.read_at_locations(locations)?;
+        blocks.retain(|block| filter(&block.cid));
+        self.remove_unreachable(blocks)
+    }
+
+    /// The raw CIDs of the blocks at these locations, except those that have moved since.
+    pub(crate) fn cids_at(&self, locations: &[u64]) -> Result<Vec<Cid>, StoreError> {
+        let blocks = self.read_at_locations(locations)?;
+        Ok(blocks.into_iter().map(|block| block.cid).collect())
+    }
+
     /// Selects at most `count` reachable or young blocks with about `bytes` of data on this disk.
     /// Blocks without a recent read are preferred, and among those the oldest. Returns their CIDs
     /// in file order, and their total size. Call it when all roots are walked.
@@ -514,9 +531,7 @@ impl Collection {
         }
         locations.sort_unstable();
 
-        let blocks = self.read_at_locations(&locations)?;
-        let cids = blocks.into_iter().map(|block| block.cid).collect();
-        Ok((cids, selected_bytes))
+        Ok((self.cids_at(&locations)?, selected_bytes))
     }
 
     /// The unmarked blocks, including young ones, that may have links and pass the filter `wanted`.

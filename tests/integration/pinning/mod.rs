@@ -15,6 +15,7 @@ mod service;
 mod space;
 mod spread;
 mod streaming;
+mod uncopied;
 mod unfinished;
 
 use std::{io::Write, path::Path};

@@ -97,7 +97,7 @@ export class Calls {
 
     for (const ask of REQUESTS) {
       await this.#callOnce(member, CLUSTER, { certificate: null, ask })
-      for (const version of ['1.1.0', '1.3.0', '1.4.0']) {
+      for (const version of ['1.1.0', '1.3.0', '1.4.0', '1.5.0']) {
         await this.#callOnce(member, `/ipfs-kit/cluster/${version}`, { level: LEVEL, call: { certificate, ask } })
       }
     }

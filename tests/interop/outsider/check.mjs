@@ -35,7 +35,7 @@ const CALLS = [
   '/ipfs-kit/events/1.0.0: CID',
   '/ipfs-kit/cluster/1.0.0: members',
   '/ipfs-kit/cluster/1.2.0: CID',
-  ...['1.1.0', '1.3.0', '1.4.0'].map(version => `/ipfs-kit/cluster/${version}: parameter`)
+  ...['1.1.0', '1.3.0', '1.4.0', '1.5.0'].map(version => `/ipfs-kit/cluster/${version}: parameter`)
 ]
 const isCall = finding => /^(\/ipfs-kit\/|metadata)/.test(finding)
 

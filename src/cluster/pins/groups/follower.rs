@@ -5,9 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use tokio::sync::broadcast::{
-    Receiver,
-    error::{RecvError, TryRecvError},
+use tokio::sync::{
+    broadcast::{
+        Receiver,
+        error::{RecvError, TryRecvError},
+    },
+    watch,
 };
 
 use super::{Affected, is_needed};
@@ -94,7 +97,7 @@ fn reload(progress: &Progress, raft: &Raft) -> Result<(), StateError> {
 
 /// Whether a pin, which may be removed by now, is that of a task's result. The ids of other pins
 /// follow from their CIDs.
-fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
+pub fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
     // The events of parts name no CID.
     if *cid == Cid::default() {
         return Ok(false);
@@ -206,12 +209,32 @@ pub fn batch(
     }
 }
 
+/// Counts the calls of [`catch_up`], and those of them that the follower has served.
+#[derive(Debug, Default)]
+pub struct CatchUps {
+    requested: watch::Sender<u64>,
+    served: watch::Sender<u64>,
+}
+
+/// Waits until the view has all entries that were applied before the call.
+pub async fn catch_up(progress: &Progress) {
+    let CatchUps { requested, served } = &progress.catch_ups;
+    requested.send_modify(|count| *count += 1);
+    let number = *requested.borrow();
+
+    // It cannot fail, since `progress` owns the sender.
+    let _ = served.subscribe().wait_for(|count| *count >= number).await;
+}
+
 /// Follows the log on a master.
 pub async fn follow_log(tracker: Arc<PinTracker>) {
     let mut events = tracker.raft.events();
+    let CatchUps { requested, served } = &tracker.progress.catch_ups;
+    let mut requests = requested.subscribe();
     let mut stale = true;
+
     loop {
-        if stale {
+        if std::mem::take(&mut stale) {
             let progress = tracker.progress.clone();
             let raft = tracker.raft.clone();
             match crate::base::spawn_blocking(move || reload(&progress, &raft)).await {
@@ -222,7 +245,17 @@ pub async fn follow_log(tracker: Arc<PinTracker>) {
             }
         }
 
-        let batch = match events.recv().await {
+        // The count is read first: the events that its calls wait for were queued before.
+        let count = *requests.borrow_and_update();
+        if count > *served.borrow() && events.is_empty() {
+            served.send_replace(count);
+        }
+
+        let received = tokio::select! {
+            received = events.recv() => received,
+            _ = requests.changed() => continue,
+        };
+        let batch = match received {
             Ok(event) => batch(event, &mut events),
             Err(RecvError::Lagged(_)) => None,
             Err(RecvError::Closed) => return,

@@ -99,7 +99,7 @@ impl PinTracker {
             let copies = statuses.iter().flat_map(|status| &status.replicas);
             peers.extend(
                 copies
-                    .filter(|copy| copy.is_away() && copy.reason.is_some())
+                    .filter(|copy| copy.is_unreported())
                     .map(|copy| copy.peer),
             );
         }

@@ -6,6 +6,9 @@ import time
 from ..harness import Failed, Node, require, until
 from .base import Action, Workload
 
+# A member refuses to delete while another member's fault hides which blocks the pins need.
+REFUSALS = ["nothing was removed, because the", "only the leader knows"]
+
 
 class Garbage(Workload):
     PAUSE = 3.0
@@ -31,4 +34,8 @@ class Garbage(Workload):
             errors = [line for line in node.lines("POST", "/api/v0/repo/gc?silent=true&stream-errors=true") if line.get("Error")]
         except Failed as error:
             errors = [error]
-        require(not errors or node.recovered_at > began, f"a garbage collection has failed on {node}, which had no fault: {errors}")
+
+        is_refusal = any(text in str(errors) for text in REFUSALS)
+        suspects = [node, *self.cluster.members] if is_refusal else [node]
+        had_fault = any(suspect.recovered_at > began for suspect in suspects)
+        require(not errors or had_fault, f"a garbage collection has failed on {node}, which had no fault: {errors}")
