@@ -71,6 +71,23 @@ pub fn named_api(context: &Context) -> Option<String> {
     })
 }
 
+/// Describes the conflict if `--repo` names one node and the variable of `--api-url`, which takes
+/// precedence, another.
+pub async fn overridden_repo(context: &Context) -> Option<String> {
+    let folder = context.common.repo.as_ref()?;
+    let url = named_api(context).filter(|_| context.common.api_url.is_none())?;
+    let client = with_credentials(Client::connect(&url).ok()?, context).ok()?;
+    if client.serves(folder).await {
+        return None;
+    }
+
+    Some(format!(
+        "${} overrides `--repo {}`; unset it to use that repo, or leave out `--repo`",
+        repo::API_VARIABLE,
+        folder.display()
+    ))
+}
+
 /// Finds a daemon, or opens the repo in this process.
 pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> {
     // Report invalid settings before any other error.
@@ -78,6 +95,9 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
 
     if let Some(url) = named_api(context) {
         let client = with_credentials(Client::connect(&url)?, context)?;
+        if let Some(conflict) = overridden_repo(context).await {
+            output::warn(&conflict);
+        }
         if has_path_prefix(&url) {
             output::warn("the path of the API's URL is ignored; requests go to `/api` on its host");
         }

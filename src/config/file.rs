@@ -13,16 +13,25 @@ use super::{
 };
 use crate::store::owner::repo_owner;
 
+/// A settings file after a change.
+pub(crate) struct ChangedFile {
+    pub path: PathBuf,
+    pub text: String,
+    /// Tells the user that the file is a new copy, or is shared.
+    pub note: Option<String>,
+}
+
 impl Search {
-    /// Rewrites the settings file with `edit`, and returns its path and new text. Blocks on file
-    /// I/O.
+    /// Rewrites the settings file with `edit`. Blocks on file I/O.
     pub(crate) fn change(
         &self,
         edit: impl FnOnce(&Path, &str) -> Result<String, ConfigError>,
-    ) -> Result<(PathBuf, String), ConfigError> {
+    ) -> Result<ChangedFile, ConfigError> {
         let path = self.target()?.ok_or_else(|| ConfigError::Setting {
             reason: "no settings file to write to: pass `--config FILE` or `--repo DIR`".into(),
         })?;
+        let mut note = self.check_sharing(&path)?;
+
         // A symbolic link stays; its target is changed.
         let path = path.canonicalize().unwrap_or(path);
         let failed = |error: io::Error| ConfigError::File {
@@ -56,11 +65,25 @@ impl Search {
             read => read.map_err(failed)?,
         };
 
-        let edited = edit(&path, &text)?;
+        let edited = match self.inherited_text()? {
+            Some((source, inherited)) => {
+                note = Some(format!(
+                    "note: copied the settings of {} into this repo; from its next start, its \
+                     daemon reads only the copy",
+                    source.display()
+                ));
+                edit(&source, &inherited)?
+            }
+            None => edit(&path, &text)?,
+        };
         if edited != text {
             replace(folder, &path, &edited).map_err(failed)?;
         }
-        Ok((path, edited))
+        Ok(ChangedFile {
+            path,
+            text: edited,
+            note,
+        })
     }
 }
 

@@ -138,6 +138,11 @@ impl Launch {
             .or_else(|| self.recorded_search().first_existing())
     }
 
+    /// Whether the daemon finds `file` in `~/.ipfs_kit`, which is not its repo.
+    pub fn inherits(&self, file: &Path) -> bool {
+        self.recorded_search().is_inherited(file)
+    }
+
     /// Whether the daemon reads the file at `path`.
     pub fn reads(&self, path: &Path) -> bool {
         let own = self.file().and_then(|file| file.canonicalize().ok());

@@ -33,6 +33,7 @@ mod retrieval;
 pub(crate) mod service;
 mod serving;
 pub mod settings;
+mod sharing;
 mod task_programs;
 mod tiers;
 mod tree;
@@ -242,7 +243,8 @@ impl Config {
     }
 }
 
-fn default_listen(port: u16) -> Vec<Multiaddr> {
+/// The swarm addresses of a node without `swarm.listen`, at `port`.
+pub(crate) fn default_listen(port: u16) -> Vec<Multiaddr> {
     let transports = |host: &str| {
         [
             format!("{host}/tcp/{port}"),

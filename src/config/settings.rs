@@ -33,7 +33,7 @@ const MAX_FILE_BYTES: u64 = 256 * 1024;
 /// Names of the settings file in the working folder.
 const WORKING_FOLDER_NAMES: [&str; 3] = ["ipfs_config.yaml", "ipfs_config.yml", "ipfs_config.json"];
 /// Names of the settings file in all other folders.
-const FILE_NAMES: [&str; 3] = ["config.yaml", "config.yml", "config.json"];
+pub(super) const FILE_NAMES: [&str; 3] = ["config.yaml", "config.yml", "config.json"];
 
 /// Folders to search for a settings file. Only the first file found is read.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +59,7 @@ impl Search {
 
         let here = WORKING_FOLDER_NAMES.iter().map(|name| self.here.join(name));
         let home = self.home.as_ref().map(|home| home.join(DEFAULT_FOLDER));
+        let home = home.filter(|_| !self.skips_home());
         let folders = [self.repo.clone(), home, Some(self.system.clone())];
         let mut out: Vec<PathBuf> = here.collect();
         for folder in folders.into_iter().flatten() {
@@ -87,7 +88,7 @@ impl Search {
 
     /// Finds and reads the settings file; `None` if there is none. The reasons for ignoring files
     /// are added to `skipped`.
-    fn find(
+    pub(super) fn find(
         &self,
         skipped: &mut Vec<ConfigError>,
     ) -> Result<Option<(PathBuf, String)>, ConfigError> {
@@ -122,13 +123,19 @@ impl Search {
         Ok(None)
     }
 
-    /// The file that `config set` changes: the one that is read, or a new one in the repo.
+    /// The file that `config set` changes: the one that is read, or a new one in the repo. A file
+    /// in `~/.ipfs_kit` is not changed for another repo.
     pub fn target(&self) -> Result<Option<PathBuf>, ConfigError> {
         if let Some(named) = &self.named {
             return Ok(Some(named.clone()));
         }
-        let found = self.find(&mut Vec::new())?.map(|(path, _)| path);
-        Ok(found.or_else(|| self.repo.as_ref().map(|repo| repo.join(FILE_NAMES[0]))))
+
+        let name = match self.find(&mut Vec::new())? {
+            Some((path, _)) if !self.is_inherited(&path) => return Ok(Some(path)),
+            Some((path, _)) => path.file_name().unwrap_or_default().to_owned(),
+            None => FILE_NAMES[0].into(),
+        };
+        Ok(self.repo.as_ref().map(|repo| repo.join(name)))
     }
 }
 
@@ -198,6 +205,7 @@ impl Settings {
             Some((path, text)) => Settings::read(&path, &text)?,
             None => Settings::default(),
         };
+        skipped.extend(search.inheritance_notice(settings.file.as_deref()));
         settings.without_effect.append(&mut skipped);
 
         let non_empty = |name: &str| variable(name).filter(|text| !text.trim().is_empty());
@@ -384,6 +392,11 @@ impl Settings {
             Some(assignment) => assignment.value.clone(),
             None => KEYS[wanted].value(&Config::new("")),
         }
+    }
+
+    /// Whether any source sets the setting `name`.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        keys::position(name).is_some_and(|index| self.assignment(index).is_some())
     }
 
     /// The value of a text setting; `None` if it is unset.

@@ -93,7 +93,9 @@ pub const LAYOUT: &str = "2";
 pub(super) const LAYOUT_WITH_STUBS: &str = "102";
 pub(super) const KEY_FILE: &str = "identity.key";
 pub(super) const ID_FILE: &str = "storage_id";
-pub(super) const VERSION_FILE: &str = "version";
+pub(crate) const VERSION_FILE: &str = "version";
+/// An empty file that marks a repo as independent of the default repo's settings.
+pub(crate) const OWN_SETTINGS_FILE: &str = "own-settings";
 pub(super) const STATE_FILE: &str = "repo.redb";
 const SCRATCH: &str = "scratch";
 /// The table of named roots.
@@ -482,6 +484,7 @@ fn prepare(dir: &Path) -> Result<Prepared, StoreError> {
     };
 
     if created {
+        write_atomic(&dir.join(OWN_SETTINGS_FILE), b"").map_err(&io)?;
         write_atomic(&dir.join(VERSION_FILE), LAYOUT.as_bytes()).map_err(&io)?;
     }
     Ok(Prepared {

@@ -31,9 +31,9 @@ use crate::{
 ///
 /// A flag overrides the environment variable, which overrides the settings file, which overrides
 /// the default. The file is the first of ./ipfs_config.yaml, ./ipfs_config.json, config.yaml and
-/// config.json in the repo, in ~/.ipfs_kit and in /etc/ipfs_kit; --config FILE names another. Once
-/// a daemon has run on the repo, these commands use its file, variables and flags. Restart a
-/// running daemon to apply changes.
+/// config.json in the repo, in ~/.ipfs_kit (unless that is another repo) and in /etc/ipfs_kit;
+/// --config FILE names another. Once a daemon has run on the repo, these commands use its file,
+/// variables and flags. Most changes need a restart of the daemon; `config set` says so.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit config show                              every setting with its value and origin
@@ -168,7 +168,12 @@ struct CheckOutput {
 
 pub async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
-        None if reach::named_api(context).is_some() => config_kubo::run(args.kubo, context).await,
+        None if reach::named_api(context).is_some() => {
+            match reach::overridden_repo(context).await {
+                Some(conflict) => Err(Failure::new(conflict)),
+                None => config_kubo::run(args.kubo, context).await,
+            }
+        }
         None => config_kubo::run(args.kubo, &context.of_daemon()?).await,
         Some(ConfigCommand::Get { key }) => get(&key, &of_local_daemon(context)?),
         Some(ConfigCommand::Set { key, value }) => set(&key, &value, &of_local_daemon(context)?),
@@ -427,6 +432,15 @@ fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure
         ));
     }
 
+    // Only another user gets this file as the target, and must not copy it into the owner's repo.
+    if launch.inherits(&file) {
+        return Err(Failure::new(format!(
+            "other repos read {0} too; run this command as the repo's owner, or pass \
+             `--config {0}` to change them all",
+            file.display()
+        )));
+    }
+
     match launch.variables.get(key.variable) {
         Some(overriding) if key.shape.read(overriding) != key.shape.read(value) => {
             Err(Failure::new(format!(
@@ -446,10 +460,15 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
     check_effect(key, value, context)?;
 
-    let (path, edited) = context
+    let changed = context
         .search()
         .change(|path, text| settings::set(path, text, key, value))?;
-    let settings = Settings::read(&path, &edited)?;
+    if let Some(note) = &changed.note {
+        context.note(note);
+    }
+
+    let path = changed.path;
+    let settings = Settings::read(&path, &changed.text)?;
     let config = settings.config(context.repo().unwrap_or_default());
     let value = match &config {
         Ok(config) => key.format(settings.value(key, config)),

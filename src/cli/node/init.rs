@@ -61,14 +61,17 @@ fn set_profile(profile: &str, context: &Context) -> Result<(), Failure> {
         && !file.starts_with(repo)
     {
         return Err(Failure::new(format!(
-            "created the repo, but did not set its profile: its settings are in {}, which other \
-             repos may read too; run `ipfs-kit config set network.profile {profile}` to change \
-             that file",
+            "created the repo, but did not set its profile: its settings are in {0}, which other \
+             repos may read too; run `ipfs-kit --config {0} config set network.profile {profile}` \
+             to change that file",
             file.display()
         )));
     }
 
-    search.change(|path, text| settings::set(path, text, key, profile))?;
+    let changed = search.change(|path, text| settings::set(path, text, key, profile))?;
+    if let Some(note) = changed.note {
+        context.note(&note);
+    }
     Ok(())
 }
 

@@ -45,7 +45,8 @@ fn the_first_file_is_read_and_no_other() {
         let settings = Settings::load(&search, &none).unwrap();
         assert_eq!(name(&settings), Some(format!("n{n}")), "{file}");
         assert_eq!(settings.file.as_deref(), Some(path.as_path()));
-        assert_eq!(search.target().unwrap(), Some(path));
+        let target = root.path().join(file.replace("home/.ipfs_kit", "repo"));
+        assert_eq!(search.target().unwrap(), Some(target));
     }
 
     search.named = Some(root.path().join("etc/config.json"));

@@ -125,9 +125,11 @@ fn set(node: &Node, name: &str, value: &Value) -> Result<Vec<String>, HttpError>
         return Ok(notes);
     }
 
-    let (file, _) = node
+    let changed = node
         .settings_search()
         .change(|path, text| change.apply(path, text))?;
+    let file = changed.path;
+    notes.extend(changed.note);
 
     let settings = load(node)?;
     for (key, typed) in &change.settings {

@@ -29,6 +29,10 @@ pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> R
         settings.flag(name, flag, key.value(config));
     }
 
+    if let Some(file) = &settings.file {
+        context.search().keep_inheriting(file);
+    }
+
     let previous = Launch::load(&config.repo).ok().flatten();
     let saved = Launch::current(&config.repo, &context.search(), &settings).and_then(|launch| {
         // `config set` may have changed that file for this start.
