@@ -7,7 +7,7 @@ use std::{
 
 use libp2p::multiaddr::Protocol;
 
-use super::ConfigError;
+use super::{ConfigError, DEFAULT_SWARM_PORT};
 use crate::base::{Multiaddr, id_text};
 
 fn invalid_address(text: &str, reason: impl ToString) -> ConfigError {
@@ -49,6 +49,22 @@ pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
         Err(_) => Protocol::Dns(host.into()),
     };
     Ok(Multiaddr::empty().with(first).with(Protocol::Tcp(port)))
+}
+
+/// The address of a member to join: as [`peer`], or a host alone for the default port.
+pub(crate) fn member(text: &str) -> Result<Multiaddr, ConfigError> {
+    let is_ip = text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let is_name = text.contains(|c: char| c.is_ascii_alphabetic())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
+
+    match peer(text) {
+        // `::1:4001` is an IP address too, but has always meant a host and a port.
+        Ok(address) if !is_ip || is_ipv6(&address) => Ok(address),
+        _ if is_ip || is_name => peer(&format!("{text}:{DEFAULT_SWARM_PORT}")),
+        other => other,
+    }
 }
 
 /// A multiaddress that ends in `/p2p/PEER`.
@@ -240,6 +256,24 @@ pub fn multiaddr(address: SocketAddr) -> Multiaddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_without_a_port_has_the_default() {
+        for (text, expected) in [
+            ("10.0.0.1", "/ip4/10.0.0.1/tcp/4001"),
+            ("[::1]", "/ip6/::1/tcp/4001"),
+            ("::1", "/ip6/::1/tcp/4001"),
+            ("::1:7", "/ip6/::1/tcp/7"),
+            ("master.lan", "/dns/master.lan/tcp/4001"),
+            ("master.lan:7", "/dns/master.lan/tcp/7"),
+        ] {
+            assert_eq!(member(text).unwrap().to_string(), expected);
+        }
+
+        for text in ["", "4001", "10.0.1", "host:", "a b", "ipk1_token"] {
+            assert!(member(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn peers_are_host_port_or_multiaddress() {

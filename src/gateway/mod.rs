@@ -34,15 +34,15 @@ pub(crate) use self::access::TokenCheck;
 use self::{error::StartError, service::Gateway};
 use crate::{
     config::gateway::GatewayOptions,
-    node::Node,
+    node::{Node, ports::PortChoice},
     web::{self, Server, ServerOptions, Tls},
 };
 
 /// The file in the repo in which programs find the gateway's URL (IPIP-280).
 const URL_FILE: &str = "gateway";
 
-/// Serves until the node stops, and returns the URL. `None` when the gateway is off or its default
-/// port is taken. `accept` runs the accept loop.
+/// Serves until the node stops, and returns the URL. `None` when the gateway is off or cannot
+/// listen on its default host. `accept` runs the accept loop.
 pub(crate) async fn start(
     node: &Node,
     options: GatewayOptions,
@@ -63,13 +63,28 @@ pub(crate) async fn start(
         .map(|(certificate, key)| Tls::load(certificate, key))
         .transpose()?;
     let listen_error = |source| StartError::Listen { address, source };
-    let listener = match TcpListener::bind(address).await.map_err(listen_error) {
+    let bound = if options.is_default_address {
+        PortChoice::new(
+            "gateway.address",
+            address.port(),
+            node.repo(),
+            node.config(),
+        )
+        .bind(address)
+        .await
+    } else {
+        TcpListener::bind(address).await.map(|bound| (bound, None))
+    };
+    let (listener, notice) = match bound.map_err(listen_error) {
         Err(error) if options.is_default_address => {
             tracing::warn!("running without a gateway: {error}");
             return Ok(None);
         }
         bound => bound?,
     };
+    if let Some(notice) = notice {
+        tracing::warn!("{notice}");
+    }
 
     let url = local_url(listener.local_addr().map_err(listen_error)?, tls.is_some());
     write_url(&file, &url).map_err(|source| StartError::UrlFile {

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 
 use super::{
     Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_needs::LeaderNeeds,
-    cluster_settings::Adopter, dht_store::KvDhtStore, reprovide, retrieval, storage_limit,
-    subscriptions::Subscriptions,
+    cluster_settings::Adopter, dht_store::KvDhtStore, ports::PortChoice, reprovide, retrieval,
+    storage_limit, subscriptions::Subscriptions,
 };
 use crate::{
     base::{
@@ -527,7 +527,7 @@ fn with_block_timeout(content: Content, config: &Config) -> Content {
     content.with_timeout(config.timeout.unwrap_or(Duration::MAX))
 }
 
-/// Starts the network. If the default port is in use, listens on free ports and adds a notice.
+/// Starts the network. If the default port is in use, listens on another and adds a notice.
 async fn listen(
     config: &Config,
     connectivity: Connectivity,
@@ -550,46 +550,37 @@ async fn listen(
     options.kad_server =
         role(Cluster::role_on_disk(repo.dir())?, config.join.as_ref()) != Some(Role::Leecher);
 
-    // Only the default addresses have a fallback. Those that cannot work here are left out.
-    let (mut preferred, mut fallback) = config.listen();
-    if let Some(fallback) = &mut fallback
-        && !has_ipv6()
-    {
-        tracing::debug!("this machine has no IPv6; the swarm listens on IPv4 only");
-        for defaults in [&mut preferred, fallback] {
-            defaults.retain(|address| !config::address::is_ipv6(address));
-        }
-    }
-    if let (Some(fallback), Some(_)) = (&mut fallback, &connectivity.swarm_key) {
-        for defaults in [&mut preferred, fallback] {
-            defaults.retain(|address| !config::address::is_quic(address));
-        }
-    }
-    options.listen = preferred;
-
     let records = Arc::new(KvDhtStore::new(repo.soft().clone()));
-    match Net::start_with(
-        options.clone(),
-        connectivity.clone(),
-        records.clone(),
-        tasks,
-    )
-    .await
-    {
-        Err(NetError::Listen {
-            in_use: true,
-            address,
-            ..
-        }) if fallback.is_some() => {
-            notices.push(format!(
-                "port {DEFAULT_SWARM_PORT} is taken ({address}), so the swarm listens on free \
-                 ports; choose one with `--swarm MULTIADDR`"
-            ));
-            options.listen = fallback.unwrap_or_default();
-            Ok(Net::start_with(options, connectivity, records, tasks).await?)
-        }
-        started => Ok(started?),
+    if let Some(addresses) = &config.swarm {
+        options.listen = addresses.clone();
+        return Ok(Net::start_with(options, connectivity, records, tasks).await?);
     }
+
+    // Default addresses that cannot work here are left out.
+    let start = |port| {
+        let mut options = options.clone();
+        options.listen = config::default_listen(port);
+        if !has_ipv6() {
+            tracing::debug!("this machine has no IPv6; the swarm listens on IPv4 only");
+            options
+                .listen
+                .retain(|address| !config::address::is_ipv6(address));
+        }
+        if connectivity.swarm_key.is_some() {
+            options
+                .listen
+                .retain(|address| !config::address::is_quic(address));
+        }
+        Net::start_with(options, connectivity.clone(), records.clone(), tasks)
+    };
+
+    let (net, notice) = PortChoice::new("swarm.listen", DEFAULT_SWARM_PORT, repo, config)
+        .listen(start, |error| {
+            matches!(error, NetError::Listen { in_use: true, .. })
+        })
+        .await?;
+    notices.extend(notice);
+    Ok(net)
 }
 
 /// The role of a node: that of its membership, else the one it requests to join with; `None`

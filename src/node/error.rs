@@ -39,7 +39,8 @@ pub enum NodeError {
     /// The node is a member of another cluster.
     #[error(
         "this node is already a {role} of cluster {cluster}, and the token is for another \
-         cluster; to join that one, use another repo (`--repo DIR`)"
+         cluster; to join that one, use another repo (`--repo DIR`), or start the daemon without \
+         the token and run `ipfs-kit cluster leave` first"
     )]
     OtherCluster {
         /// The node's role.

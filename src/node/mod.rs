@@ -14,6 +14,7 @@ mod error;
 mod extensions;
 mod job;
 mod metadata;
+pub(crate) mod ports;
 mod reprovide;
 mod retrieval;
 pub(crate) mod share;

@@ -33,14 +33,14 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "cluster.join",
         "IPFS_KIT_CLUSTER_JOIN",
-        Shape::List("multiaddresses or HOST:PORT"),
+        Shape::List("multiaddresses, HOST:PORT, or HOST for port 4001"),
         "addresses of members of the cluster to join (of its masters, when joining with a \
          secret); an existing member keeps its membership",
     )
     .unset("none")
     .in_config(
         |config, value| {
-            let addresses = list(value)?.iter().map(|text| address::peer(text));
+            let addresses = list(value)?.iter().map(|text| address::member(text));
             config.join_addresses = addresses.collect::<Result<_, _>>().map_err(unusable)?;
             Ok(())
         },

@@ -18,7 +18,7 @@ pub(super) const KEYS: &[Key] = &[
         ),
         "listen addresses of the swarm",
     )
-    .unset("port 4001 of IPv4 and IPv6 over TCP and QUIC, or free ports when it is taken")
+    .unset("port 4001 of IPv4 and IPv6 over TCP and QUIC, or another port when it is taken")
     .in_config(
         |config, value| {
             let addresses = list(value)?.iter().map(|text| address::swarm(text));

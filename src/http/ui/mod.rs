@@ -113,7 +113,10 @@ impl Asset {
 /// The dashboard's files.
 pub(super) fn router() -> Router<Node> {
     // Relative, for a proxy that serves the API below a path.
-    let mut router = Router::new().route("/ui", get(|| async { Redirect::temporary("ui/") }));
+    let redirect = || async { Redirect::temporary("ui/") };
+    let mut router = Router::new()
+        .route("/", get(redirect))
+        .route("/ui", get(redirect));
     for (index, EmbeddedFile { path, .. }) in FILES.into_iter().enumerate() {
         let file = move |State(node): State<Node>, request: HeaderMap| async move {
             ASSETS[index].respond(&node, &request)

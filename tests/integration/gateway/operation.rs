@@ -27,11 +27,8 @@ fn only_a_chosen_port_has_to_be_free() {
 
     let defaults =
         ["one", "two"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
-    assert!(
-        defaults
-            .iter()
-            .any(|daemon| !daemon.repo.join("gateway").exists())
-    );
+    let [one, two] = defaults.map(|daemon| std::fs::read(daemon.repo.join("gateway")).unwrap());
+    assert_ne!(one, two);
 
     let off = Daemon::start(&daemon.kill(), &with("off"));
     assert!(!off.repo.join("gateway").exists());

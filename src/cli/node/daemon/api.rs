@@ -4,13 +4,14 @@ use std::{path::Path, sync::Arc};
 
 use tokio::net::{TcpListener, UnixListener};
 
+use super::DaemonArgs;
 use crate::{
     base::Multiaddr,
     cli::{Context, Failure},
     config::repo,
     gateway::TokenCheck,
     http::{self, serving::Serving},
-    node::Node,
+    node::{Node, ports::PortChoice},
 };
 
 /// The API's bound listeners. Their connections wait until [`Api::serve`].
@@ -21,14 +22,30 @@ pub(super) struct Api {
 }
 
 impl Api {
-    pub(super) async fn bind(node: &Node, context: &Context) -> Result<Api, Failure> {
+    pub(super) async fn bind(
+        args: &DaemonArgs,
+        node: &Node,
+        context: &Context,
+    ) -> Result<Api, Failure> {
         let api = node.config().api;
-        let listener = TcpListener::bind(api).await.map_err(|e| {
+        let has_flag = args.api.is_some() || args.host.is_some() || args.port.is_some();
+        let bound = if has_flag || context.settings()?.is_set("api.address") {
+            TcpListener::bind(api).await.map(|bound| (bound, None))
+        } else {
+            PortChoice::new("api.address", api.port(), node.repo(), node.config())
+                .bind(api)
+                .await
+        };
+        let (listener, notice) = bound.map_err(|e| {
             Failure::new(format!(
                 "the API cannot listen on {api}: {e}; choose another address with \
                  `--api HOST:PORT` or the setting `api.address`"
             ))
         })?;
+        if let Some(notice) = notice {
+            context.note(&notice);
+        }
+
         let bound = listener
             .local_addr()
             .map_err(|e| Failure::new(format!("failed to get the API's address: {e}")))?;

@@ -36,7 +36,7 @@ pub struct DaemonArgs {
     #[arg(long, value_name = "ADDR")]
     #[arg(help = format!(
         "Listen address of the API, HOST:PORT or a multiaddress; port 0 picks a free port \
-         [default: {DEFAULT_API}]"
+         [default: {DEFAULT_API}, or another port if that is taken]"
     ))]
     pub api: Option<String>,
     /// Listen host of the API; on any but a loopback address, callers need tokens
@@ -67,8 +67,8 @@ pub struct DaemonArgs {
     /// Show the running daemon instead of starting one; the same as `ipfs-kit status`
     #[arg(long)]
     pub status: bool,
-    /// Listen address of the gateway, as for --api, or `off` [default: 127.0.0.1:8080, if that port
-    /// is free]
+    /// Listen address of the gateway, as for --api, or `off` [default: 127.0.0.1:8080, or another
+    /// port if that is taken]
     #[arg(long, value_name = "ADDR")]
     pub gateway: Option<String>,
     /// Listen address of the swarm; may be repeated [default: port 4001 over TCP and QUIC]
@@ -80,8 +80,8 @@ pub struct DaemonArgs {
     /// Use a separate DHT with this name
     #[arg(long, value_name = "NAME")]
     pub dht_namespace: Option<String>,
-    /// Join a cluster through this member, a multiaddress or HOST:PORT; may be repeated
-    #[arg(long, value_name = "ADDR", visible_alias = "master")]
+    /// Join a cluster through this member, a multiaddress or HOST[:PORT]; may be repeated
+    #[arg(long, value_name = "ADDR", visible_aliases = ["bootstrap", "master"])]
     pub join: Vec<String>,
     /// Join token from `ipfs-kit cluster token create`; without --join, masters are discovered by
     /// mDNS and the DHT
@@ -168,7 +168,7 @@ impl DaemonArgs {
             config.join_addresses = self
                 .join
                 .iter()
-                .map(|text| address::peer(text))
+                .map(|text| address::member(text))
                 .collect::<Result<_, _>>()?;
         }
         Ok(config)

@@ -197,7 +197,9 @@ fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource
     if file.is_none() && !args.join.is_empty() {
         return Err(Failure::new(
             "`--join` needs `--token TOKEN`, or the setting `cluster.token_file` or \
-             `cluster.secret_file`",
+             `cluster.secret_file`; create a token on a master with \
+             `ipfs-kit cluster token create --role worker`. To use a peer without joining its \
+             cluster, run `ipfs-kit bootstrap add ADDR`",
         ));
     }
 

@@ -66,7 +66,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     {
         context.note(&format!(
             "note: the role {role} has no effect, because this node is not in a cluster; join \
-             one with `--join ADDR --token TOKEN`"
+             one with `--join ADDR --token TOKEN`, or found one with `ipfs-kit cluster init`"
         ));
     }
 
@@ -124,7 +124,7 @@ async fn become_ready(
     serving: &Arc<Serving>,
     context: &Context,
 ) -> Result<(), Failure> {
-    let api = Api::bind(node, context).await?;
+    let api = Api::bind(args, node, context).await?;
     supervision::listen(node, serving).await?;
     let gateway = context
         .settings()?

@@ -3,7 +3,11 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{base::Multiaddr, cli::Context, node::Node};
+use crate::{
+    base::Multiaddr,
+    cli::{Context, node::ui::dashboard_url},
+    node::Node,
+};
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ReadyOutput {
@@ -38,7 +42,28 @@ impl ReadyOutput {
     }
 }
 
+/// Whether the user has chosen neither a profile nor a cluster, and so may expect public content.
+fn is_local_by_default(node: &Node, context: &Context) -> bool {
+    let has_profile = context
+        .settings()
+        .is_ok_and(|settings| settings.is_set("network.profile"));
+    let is_member = node
+        .online()
+        .is_ok_and(|online| online.cluster.membership().is_some());
+    !has_profile && !is_member && !node.is_private()
+}
+
 pub(super) fn print(node: &Node, api: &Multiaddr, gateway: Option<String>, context: &Context) {
+    if let Ok(url) = dashboard_url(&api.to_string()) {
+        context.note(&format!("Dashboard at {url}"));
+    }
+    if is_local_by_default(node, context) {
+        context.note(
+            "This node stays in the local network; `--profile public` joins the public IPFS \
+             network",
+        );
+    }
+
     let swarm = node
         .swarm_addresses()
         .iter()
