@@ -10,13 +10,7 @@ use crate::base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES, units::plural};
 pub enum ExchangeError {
     /// No peer delivered the block in time. Kubo's clients recognise a timeout by the last words of
     /// the message.
-    #[error(
-        "{cid} was not found locally; asked {} ({refused} said they do not have it) and found {} \
-         within {} s (context deadline exceeded)",
-        plural(asked, "connected peer"),
-        plural(providers, "provider"),
-        waited.as_secs_f64().round()
-    )]
+    #[error("{}", self.describe_search(true))]
     NotFound {
         /// The wanted block.
         cid: Box<Cid>,
@@ -53,7 +47,7 @@ pub enum ExchangeError {
         limit: usize,
     },
     /// Neither a peer nor a gateway or HTTP provider delivered the block in time.
-    #[error("{at_peers}; also asked {}", sources.join(", "))]
+    #[error("{}; also asked {}", at_peers.describe_search(false), sources.join(", "))]
     #[non_exhaustive]
     NotFoundOverHttp {
         /// The [`ExchangeError::NotFound`] of the peers.
@@ -70,15 +64,50 @@ pub enum ExchangeError {
     },
     /// No member delivered the block in time, and a private node asks no one else.
     #[error(
-        "{at_members}; this node is private and asks only known cluster members. If the cluster \
+        "{}; this node is private and asks only known cluster members. If the cluster \
          has this content, its holders may be down: check `ipfs-kit cluster pin status CID` and \
-         `ipfs-kit doctor`. For public content, run `ipfs-kit pin add --outside CID`"
+         `ipfs-kit doctor`. For public content, run `ipfs-kit pin add --outside CID`",
+        at_members.describe_search(false)
     )]
     #[non_exhaustive]
     NotFoundAtMembers {
         /// The [`ExchangeError::NotFound`] of the members.
         at_members: Box<ExchangeError>,
     },
+}
+
+impl ExchangeError {
+    /// What to do about a fetch that has no peer to ask.
+    pub(crate) const NO_PEER_ADVICE: &str = "run `ipfs-kit connect ADDR`; the public IPFS network \
+        needs `ipfs-kit daemon --profile public`";
+
+    /// The message of [`ExchangeError::NotFound`]. Errors that wrap it leave out its advice, which
+    /// does not fit a private node or one with HTTP sources.
+    fn describe_search(&self, with_advice: bool) -> String {
+        let ExchangeError::NotFound {
+            cid,
+            asked,
+            refused,
+            providers,
+            waited,
+        } = self
+        else {
+            return self.to_string();
+        };
+
+        let advice = if with_advice && *asked == 0 && *providers == 0 {
+            format!("; {}", Self::NO_PEER_ADVICE)
+        } else {
+            String::new()
+        };
+        format!(
+            "{cid} was not found locally; asked {} ({refused} said they do not have it) and found \
+             {} within {} s{advice} (context deadline exceeded)",
+            plural(asked, "connected peer"),
+            plural(providers, "provider"),
+            waited.as_secs_f64().round()
+        )
+    }
 }
 
 impl HasKind for ExchangeError {

@@ -1,16 +1,18 @@
 //! Shows on a terminal which block a command waits for from the network.
 //!
 //! [`crate::cli::reach::node`] starts a [`Watch`], which polls the node. The lines disappear as
-//! soon as data arrives.
+//! soon as data arrives. Without a terminal, one note says if there is no peer to ask.
 
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Context, bytes, progress::SCREEN};
+use super::{Context, bytes, progress::SCREEN, write_stderr};
 use crate::{
     base::{Tasks, random, time, units::plural},
+    cli::reach::named_api,
+    exchange::ExchangeError,
     http::{
         Client, ClientError,
         rest::waits::{WaitReply, WaitsReply},
@@ -84,17 +86,22 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts polling if standard error is a terminal. The returned client tags its requests, so
-    /// that only their waits are shown.
+    /// Starts polling if standard error is a terminal, or the daemon is the repo's own. The
+    /// returned client tags its requests, so that only their waits are shown.
     pub fn begin(context: &Context, client: Client) -> (Client, Option<Watch>) {
-        if !context.shows_progress() {
+        let shows_note = !context.common.quiet && named_api(context).is_none();
+        if !context.shows_progress() && !shows_note {
             return (client, None);
         }
 
-        lines().watched = true;
         let client = client.for_request(&format!("{:016x}", random::u64()));
         let tasks = Tasks::new();
-        tasks.spawn("waiting", watch(client.clone()));
+        if context.shows_progress() {
+            lines().watched = true;
+            tasks.spawn("waiting", watch(client.clone()));
+        } else {
+            tasks.spawn("waiting", note_missing_peers(client.clone()));
+        }
         (client, Some(Watch { tasks }))
     }
 }
@@ -124,6 +131,31 @@ async fn watch(client: Client) {
         let mut lines = lines();
         let quiet = lines.last_data.map_or(Duration::MAX, |last| last.elapsed());
         lines.show(text(&reply, quiet));
+    }
+}
+
+/// Prints one note when the command waits for a block without any peer. The command goes on
+/// waiting, because a peer may be about to connect.
+async fn note_missing_peers(client: Client) {
+    loop {
+        tokio::time::sleep(DISPLAY_DELAY).await;
+        let waits = match client.waits().await {
+            Ok(WaitsReply { peers: 0, waits }) => waits,
+            Err(ClientError::Timeout { .. }) => continue,
+            _ => return,
+        };
+
+        // An HTTP source delivers blocks without being a peer.
+        let is_stuck = |wait: &&WaitReply| {
+            wait.coming == 0 && Duration::from_millis(wait.waited_ms) >= DISPLAY_DELAY / 2
+        };
+        if let Some(wait) = waits.first().filter(is_stuck) {
+            return write_stderr(&format!(
+                "note: waiting for {}, but no peer is connected; {}\n",
+                wait.cid,
+                ExchangeError::NO_PEER_ADVICE
+            ));
+        }
     }
 }
 
@@ -158,7 +190,7 @@ fn progress(peers: usize, wait: &WaitReply) -> String {
     } = *wait;
 
     match peers {
-        0 => "no peer is connected; connect to one that has it: `ipfs-kit connect ADDR`".into(),
+        0 => format!("no peer is connected\n  {}", ExchangeError::NO_PEER_ADVICE),
         _ if coming > 0 => format!("receiving it: {} so far", bytes(coming)),
         _ => {
             let without = if refused > 0 {
