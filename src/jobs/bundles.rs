@@ -59,6 +59,7 @@ impl Jobs {
     /// Lists the Python interpreters of the connected workers, or of this node if `is_local` or
     /// without a cluster. Fails if no worker runs bundles.
     pub async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, Error> {
+        let is_local = is_local || self.for_owner().runs_programs_alone().await;
         let has_workers = |cluster: &Cluster| {
             !is_local && !matches!(cluster.check_member(), Err(ClusterError::NotMember))
         };

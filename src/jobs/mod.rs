@@ -127,6 +127,12 @@ impl Jobs {
         }
     }
 
+    /// Whether sent programs run as they do without a cluster: they are the owner's, this node is
+    /// the only one that could run them, and it would refuse them as the cluster's tasks.
+    async fn runs_programs_alone(&self) -> bool {
+        self.cluster().is_ok_and(Cluster::is_lone_founder) && self.runner.relies_on_owner().await
+    }
+
     fn cluster(&self) -> Result<&Cluster, ClusterError> {
         self.cluster.as_ref().ok_or(ClusterError::NotMember)
     }

@@ -21,7 +21,7 @@ use crate::{
         Cluster, ClusterError,
         catalog::{Entry, USER},
         job_leader::JobLeader,
-        model::handlers::HandlerInfo,
+        model::handlers::{HandlerInfo, SENT_KIND},
     },
     content::ContentError,
     store::PinKind,
@@ -69,8 +69,10 @@ impl Jobs {
         job.expand_programs()?;
         job.check()?;
 
+        let sends_program = job.kinds()?.iter().any(|kind| kind == SENT_KIND);
+        let runs_alone = sends_program && self.runs_programs_alone().await;
         let cluster = match self.cluster().and_then(Cluster::check_member) {
-            _ if job.parallel == Some(0) => None,
+            _ if runs_alone || job.parallel == Some(0) => None,
             // A node that is joining, or was removed, is an error: its jobs are meant for the
             // workers.
             Err(ClusterError::NotMember) => None,

@@ -286,7 +286,7 @@ export interface components {
       /** `alive`, `lost`, `draining` or `removed` */
       state: string
       /**
-       * Set when pins are below their target of copies without this member
+       * Set when pins are below their target of copies without this member, or it was a master
        * @default null
        */
       warning: string | null
@@ -1241,8 +1241,8 @@ export interface components {
       /** ID of the cluster that the node was in */
       cluster: string
       /**
-       * Set when pins are below their target of copies without this member, or no master has
-       *     confirmed that it left
+       * Set when pins are below their target of copies without this member, it was a master, or no
+       *     master has confirmed that it left
        * @default null
        */
       warning: string | null
@@ -1260,10 +1260,30 @@ export interface components {
       /** Bytes sent for each byte received. */
       Value: number
     }
+    /** The leechers that hold a certificate and have not been removed. */
+    LeechersReply: {
+      /** The connected leechers, and then the most recently seen. */
+      leechers: components['schemas']['ListedLeecher'][]
+      /** Whether the cluster has more leechers than it records */
+      truncated: boolean
+    }
     /** A CID as a link. */
     Link: {
       /** The CID. */
       '/': string
+    }
+    /** A leecher and its last contact. */
+    ListedLeecher: {
+      /** Whether the leecher is connected to the node that was asked, or is that node */
+      connected: boolean
+      /** When its certificate expires, in milliseconds since 1970; null if unknown */
+      expires_ms: number | null
+      /** Peer ID of a leecher */
+      id: string
+      /** The leecher's `node.name`; null if it has reported none in the last days */
+      name: string | null
+      /** A time on the last day on which a master saw it, in milliseconds since 1970; null if unknown */
+      seen_ms: number | null
     }
     /** A join token without its secret. */
     ListedToken: {
@@ -5958,6 +5978,11 @@ export interface components {
           }
         }
         json: components['schemas']['LeaveReply']
+      }
+      /** List leechers with their last contact */
+      'GET /api/v2/cluster/leechers': {
+        request: unknown
+        json: components['schemas']['LeechersReply']
       }
       /** List the members' names and labels */
       'GET /api/v2/cluster/names': {

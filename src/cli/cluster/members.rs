@@ -45,7 +45,8 @@ again if it is started with a valid secret or token. Several members are removed
 output each, until one fails.
 A lost member is removed even if it has the only copy of a pin: keep its repo while
 `cluster pin ls --state under-replicated` lists any pins.
-Leechers are not listed as members: `task status ID` shows the peer ID of a task's author.
+Removing a master revokes the join tokens that it created, but not its copy of the cluster's key.
+`cluster peers` lists all members, including leechers.
 
 Examples:
   ipfs-kit cluster remove 12D3Koo..."))]

@@ -1,6 +1,8 @@
 //! `cluster`: creates a cluster, shows its state, makes tokens and changes its members.
 
 mod gc;
+mod invitation;
+mod leechers;
 mod members;
 pub mod names;
 mod ok_to_stop;
@@ -11,7 +13,7 @@ mod settings;
 mod status;
 mod usage;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, io::IsTerminal, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 use schemars::JsonSchema;
@@ -23,6 +25,7 @@ use self::{
     settings::ClusterConfigCommand,
 };
 use super::{
+    args::Format,
     output::{Context, Failure, bytes, printable::printable},
     reach::{self, Need},
     schema::json_help,
@@ -39,6 +42,7 @@ use crate::{
         },
         rest::{
             cluster_gc::ClusterGcReply,
+            leechers::ListedLeecher,
             member_names::{Named, NamedStatus},
         },
     },
@@ -101,7 +105,7 @@ Examples:
   ipfs-kit cluster resources
   ipfs-kit cluster resources --role worker"))]
     Resources,
-    /// List the masters and workers
+    /// List the masters, workers and leechers
     #[command(after_help = json_help::<PeersOutput>("Examples:
   ipfs-kit cluster peers
   ipfs-kit cluster peers --role master"))]
@@ -192,6 +196,7 @@ pub enum TimingName {
 #[derive(Serialize, JsonSchema)]
 struct PeersOutput {
     peers: Vec<ClusterPeer>,
+    leechers: Vec<ListedLeecher>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -238,8 +243,13 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
         ClusterCommand::Peers => {
             let mut status = status::read(client, context).await?;
             status.members.retain(|one| listed(one.member.role));
-            let output = PeersOutput::from(status.members);
-            context.show(&output, || output.text())
+            let leechers = match context.common.role.map(RoleChoice::role) {
+                None => leechers::read_or_note(&status, client, context).await,
+                Some(Role::Leecher) => leechers::read(client).await?,
+                Some(_) => Vec::new(),
+            };
+            let output = PeersOutput::new(status.members, leechers);
+            output.show(context)
         }
         ClusterCommand::Members(command) => members::run(command, client, context).await,
         ClusterCommand::Recovery(_) | ClusterCommand::Secret(_) => Ok(()),
@@ -337,7 +347,15 @@ async fn run_token(
             };
             let token =
                 with_waiting_line(context, "a token", client.token_create(&request)).await?;
-            context.show(&token, || token.token.clone())
+            context.show(&token, || token.token.clone())?;
+
+            // A script that captures the token must not find it in its log.
+            let is_shown = std::io::stdout().is_terminal();
+            let word = if is_shown { &token.token } else { "TOKEN" };
+            if context.common.format == Format::Text {
+                context.note(&invitation::text(request.role, word, client).await);
+            }
+            Ok(())
         }
     }
 }
@@ -437,8 +455,8 @@ fn token(token: &ListedToken) -> String {
     )
 }
 
-impl From<Vec<Named<MemberReply>>> for PeersOutput {
-    fn from(members: Vec<Named<MemberReply>>) -> Self {
+impl PeersOutput {
+    fn new(members: Vec<Named<MemberReply>>, leechers: Vec<ListedLeecher>) -> Self {
         let peer = |Named { name, member }: Named<MemberReply>| ClusterPeer {
             id: member.peer,
             name,
@@ -450,11 +468,25 @@ impl From<Vec<Named<MemberReply>>> for PeersOutput {
         };
         PeersOutput {
             peers: members.into_iter().map(peer).collect(),
+            leechers,
         }
     }
-}
 
-impl PeersOutput {
+    fn show(&self, context: &Context) -> Result<(), Failure> {
+        if context.common.format != Format::Table {
+            return context.show(self, || self.text());
+        }
+
+        // The lists have different columns, so each gets a table.
+        if !self.peers.is_empty() {
+            context.show(&json!({"peers": self.peers}), String::new)?;
+        }
+        if !self.leechers.is_empty() {
+            context.show(&json!({"leechers": self.leechers}), String::new)?;
+        }
+        Ok(())
+    }
+
     fn text(&self) -> String {
         let line = |peer: &ClusterPeer| {
             let ClusterPeer {
@@ -471,6 +503,13 @@ impl PeersOutput {
                 .to_owned()
                 + &suffix(peer.name.as_deref())
         };
-        self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
+        let leechers = self.leechers.iter().map(|leecher| {
+            format!(
+                "  {}{}",
+                leechers::describe(leecher),
+                suffix(leecher.name.as_deref())
+            )
+        });
+        Vec::from_iter(self.peers.iter().map(line).chain(leechers)).join("\n")
     }
 }

@@ -1,9 +1,16 @@
 //! `cluster status`, whose text fits in 100 columns.
 
-use super::names::Names;
+use super::{leechers, names::Names};
 use crate::{
-    cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
-    http::{Client, model::MemberReply, rest::member_names::NamedStatus},
+    cli::{
+        Context, Failure, args::Format, output::printable::printable,
+        tasks::task::with_waiting_line,
+    },
+    http::{
+        Client,
+        model::MemberReply,
+        rest::{leechers::ListedLeecher, member_names::NamedStatus},
+    },
     net::Privacy,
 };
 
@@ -11,6 +18,9 @@ const WIDTH: usize = 100;
 const LABEL_WIDTH: usize = 11;
 /// The columns that a member's line leaves for its name.
 const NAME_WIDTH: usize = 23;
+/// The columns that a leecher's line leaves for its name.
+const LEECHER_NAME_WIDTH: usize = 21;
+const MAX_LEECHER_LINES: usize = 10;
 
 pub async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Failure> {
     Ok(with_waiting_line(
@@ -32,7 +42,12 @@ pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), 
         }
     }
 
-    context.show(&status, || text(&status, &warnings, &notes))?;
+    let leechers = match context.common.format {
+        Format::Text => leechers::read_or_note(&status, client, context).await,
+        _ => Vec::new(),
+    };
+
+    context.show(&status, || text(&status, &leechers, &warnings, &notes))?;
     if check && !status.healthy {
         Err(Failure::new("the cluster needs attention"))
     } else {
@@ -58,19 +73,24 @@ fn field(label: &str, text: &str) -> String {
 
 /// Shortens a long name in the middle, because the names in one cluster tend to differ at either
 /// end.
-fn shortened(name: Option<&str>) -> String {
+fn shortened(name: Option<&str>, width: usize) -> String {
     let name: Vec<char> = printable(name.unwrap_or("-")).chars().collect();
     match name.len() {
-        ..=NAME_WIDTH => name.iter().collect(),
-        length => name[..NAME_WIDTH / 2]
+        length if length <= width => name.iter().collect(),
+        length => name[..width / 2]
             .iter()
             .chain(&['~'])
-            .chain(&name[length - NAME_WIDTH / 2..])
+            .chain(&name[length - width / 2..])
             .collect(),
     }
 }
 
-fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
+fn text(
+    status: &NamedStatus,
+    leechers: &[ListedLeecher],
+    warnings: &[String],
+    notes: &[String],
+) -> String {
     let health = match warnings {
         [] => "ok".into(),
         [only] => format!("needs attention: {only}"),
@@ -122,7 +142,7 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
     let names: Vec<_> = status
         .members
         .iter()
-        .map(|one| shortened(one.name.as_deref()))
+        .map(|one| shortened(one.name.as_deref(), NAME_WIDTH))
         .collect();
     let width = names.iter().map(String::len).max().unwrap_or(0);
     for (one, name) in status.members.iter().zip(names) {
@@ -136,6 +156,18 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         lines.push(format!(
             "  {name:width$} {peer} {role} {state}{}",
             if *voter { " voter" } else { "" }
+        ));
+    }
+
+    let width = width.min(LEECHER_NAME_WIDTH);
+    for leecher in leechers.iter().take(MAX_LEECHER_LINES) {
+        let name = shortened(leecher.name.as_deref(), LEECHER_NAME_WIDTH);
+        lines.push(format!("  {name:width$} {}", leechers::describe(leecher)));
+    }
+    if leechers.len() > MAX_LEECHER_LINES {
+        lines.push(format!(
+            "  `ipfs-kit cluster peers` lists all {} leechers",
+            leechers.len()
         ));
     }
 

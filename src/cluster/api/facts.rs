@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, retry::Retry};
 use crate::cluster::link::{Link, REQUEST_TIMEOUT, RpcRequest, member_messages::MembersRequest};
+use crate::cluster::membership::contacts::{self, Leecher};
 use crate::cluster::membership::facts::{self, REPEAT_MS};
 use crate::cluster::state::facts::Facts;
 use crate::cluster::{Cluster, ClusterError};
@@ -43,6 +44,11 @@ impl Cluster {
             return BTreeMap::new();
         };
         Box::pin(facts::list(&link)).await.unwrap_or_default()
+    }
+
+    /// The current leechers, and whether there are too many to record them all.
+    pub(crate) async fn leechers(&self) -> Result<(BTreeMap<PeerId, Leecher>, bool), ClusterError> {
+        Box::pin(contacts::list(&*self.link()?)).await
     }
 
     /// The member with this name or peer ID.

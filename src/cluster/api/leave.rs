@@ -17,7 +17,8 @@ use crate::store::{Repo, pins::OwnerKind};
 /// Why a master cannot leave on its own: if it came back without its log, under the node id that
 /// the others still have, it could vote twice.
 const MASTER_NEEDS_LEADER: &str = "a master can leave only with its daemon running and a leader \
-    available; if the other masters are permanently lost, stop it and run \
+    available, so start its daemon and try again; \
+    if the other masters are permanently lost, stop it and run \
     `ipfs-kit cluster recover --confirm` first";
 
 /// The end of this node's membership.

@@ -15,7 +15,7 @@ use crate::cluster::membership::{
         check_other_master, find, no_hand_over, no_switch, remove, transfer_leader,
     },
     meeting::address_of,
-    readmission,
+    readmission, tokens,
 };
 use crate::cluster::model::{MasterInfo, Member, MemberState, refused};
 use crate::cluster::state::Command;
@@ -32,9 +32,28 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const SWITCH_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
 impl Cluster {
+    /// Whether this node has founded its cluster, and no master or worker has ever joined it.
+    pub(crate) fn is_lone_founder(&self) -> bool {
+        self.link().is_ok_and(|link| link.is_lone_founder())
+    }
+
+    /// The masters in the log, as far as this node has applied it; none unless it is a master.
+    pub(crate) fn logged_masters(&self) -> Vec<PeerId> {
+        let members = self
+            .link()
+            .ok()
+            .and_then(|link| link.master.as_ref()?.raft.state().members().ok());
+        members
+            .into_iter()
+            .flatten()
+            .filter(|member| member.role == Role::Master)
+            .map(|master| master.peer)
+            .collect()
+    }
+
     /// Ends the membership of the member with this peer id or node id. Its tasks run elsewhere, and
-    /// its node id is never used again. On masters only. For leechers see
-    /// [`Cluster::remove_leecher`].
+    /// its node id is never used again. The join tokens that a master has created are revoked. On
+    /// masters only. For leechers see [`Cluster::remove_leecher`].
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members, for the only
@@ -45,21 +64,31 @@ impl Cluster {
         let member = match (find(&link, side, member).await, id_text::decode(member)) {
             // The leader may have evicted the member already, which would allow it to rejoin.
             (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
-                return readmission::withdraw(&link, side.raft.state(), peer)
+                let evicted = readmission::withdraw(&link, side.raft.state(), peer)
                     .await?
-                    .ok_or(unknown);
+                    .ok_or(unknown)?;
+                Box::pin(tokens::revoke_created_by(&link, evicted.node)).await?;
+                return Ok(evicted);
             }
             (found, _) => found?,
         };
         readmission::withdraw(&link, side.raft.state(), member.peer).await?;
 
-        if Some(member.node) == link.node {
+        let is_self = Some(member.node) == link.node;
+        if is_self {
             check_other_master(side, member.node)?;
+        }
+        if !force {
+            check_copies_elsewhere(&link, member.node).await?;
+        }
+        // This precedes the removal, so that the command can be repeated if it fails.
+        if member.role == Role::Master {
+            Box::pin(tokens::revoke_created_by(&link, member.node)).await?;
+        }
+
+        if is_self {
             self.leave(force).await?;
         } else {
-            if !force {
-                check_copies_elsewhere(&link, member.node).await?;
-            }
             remove(&link, member.node).await?;
             await_lost_vote(side, member.node).await?;
         }
@@ -238,7 +267,7 @@ impl Cluster {
         }
 
         let peer = member.peer;
-        // Leechers are not in the log.
+        // Leechers are not in the table of members.
         let unlisted = (role == Role::Leecher).then_some(Member {
             role,
             state: MemberState::Alive,

@@ -15,7 +15,7 @@ use crate::cluster::model::{
     view::{MemberStatus, ShownState},
 };
 use crate::cluster::pins::placement::Fitness;
-use crate::cluster::state::StateError;
+use crate::cluster::state::{StateError, settings::DEFAULT_COPIES};
 use crate::cluster::tasks::leader::LeaderMsg;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,13 +180,24 @@ impl Monitor {
         alerts.extend(few_holders(eligible, min));
         alerts.extend(self.pins.progress.needed.obstacle().map(deletions_paused));
 
+        // A cluster of one machine has lost nothing with one copy, unless the user has asked for
+        // more.
+        let wants_more = copies != DEFAULT_COPIES
+            || groups
+                .pools()
+                .iter()
+                .any(|pool| !pool.is_default() && pool.copies(copies).target > 1);
+        let one_copy_suffices = self.link.is_lone_founder() && !wants_more;
+
         let census = self.pins.progress.census.borrow();
-        alerts.extend(under_replicated(
-            census.under_replicated,
-            census.unavailable,
-            census.first_unavailable,
-            eligible < copies.target,
-        ));
+        if !one_copy_suffices || census.unavailable > 0 {
+            alerts.extend(under_replicated(
+                census.under_replicated,
+                census.unavailable,
+                census.first_unavailable,
+                eligible < copies.target,
+            ));
+        }
         alerts.extend(
             census
                 .failed

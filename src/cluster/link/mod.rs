@@ -44,7 +44,7 @@ use super::{
     },
     model::{Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo},
     raft::{ProposeError, Raft, Timing},
-    state::{MAX_MEMBERS, Reply, Request},
+    state::{FOUNDER, MAX_MEMBERS, Reply, Request},
 };
 use crate::base::{Multiaddr, NodeId, PeerId, Role, Tasks};
 use crate::net::{HUB, Net, Stream, is_loopback};
@@ -216,6 +216,15 @@ impl Link {
         self.master
             .as_ref()
             .is_some_and(|master| master.raft.state().is_member(peer))
+    }
+
+    /// Whether this node has founded its cluster, and no master or worker has ever joined it.
+    pub fn is_lone_founder(&self) -> bool {
+        let meta = self
+            .master
+            .as_ref()
+            .map(|master| master.raft.state().meta());
+        self.node == Some(FOUNDER) && matches!(meta, Some(Ok(meta)) if meta.last_admission == 0)
     }
 
     /// On a master, records the holder of a verified certificate for the roster.

@@ -1,5 +1,4 @@
-//! The leechers that have recently presented their certificates to this master. The log does not
-//! list leechers.
+//! The leechers that have recently presented their certificates to this master.
 
 use std::collections::HashMap;
 
@@ -10,7 +9,7 @@ use super::boot_ms;
 use crate::base::PeerId;
 
 /// The limit of remembered leechers. Beyond it, the least recently seen one is evicted.
-const MAX_LEECHERS: usize = 20_000;
+pub const MAX_LEECHERS: usize = 20_000;
 /// How long a leecher is remembered without a connection or a call.
 const SIGHTING_TTL_MS: u64 = 600_000;
 

@@ -257,6 +257,10 @@ pub(crate) fn hello(
     }
 
     let certificate = renewed_certificate(master, from, link.clock.now_ms()).map(Box::new);
+    if let Some(renewed) = &certificate {
+        link.note_member(renewed);
+    }
+
     Ok(RpcResponse::Hello {
         leader: link.leader(),
         masters: link.masters(),

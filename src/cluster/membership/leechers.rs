@@ -1,6 +1,5 @@
-//! Finds and removes leechers. The log does not list them, so a certificate alone makes one a
-//! member; the log lists the removed ones instead, until their certificates have expired or they
-//! join again.
+//! Finds and removes leechers. A certificate alone makes one a member, so the log lists the removed
+//! ones, until their certificates have expired or they join again.
 
 use std::{sync::Arc, time::Duration};
 

@@ -234,7 +234,8 @@ pub(crate) async fn check_copies_elsewhere(
 pub(crate) fn check_other_master(master: &Master, node: NodeId) -> Result<(), ClusterError> {
     if is_only_master(master, Some(node))? {
         let message = "this is the cluster's only master; add another master first, with a token \
-                       from `ipfs-kit cluster token create --role master`";
+                       from `ipfs-kit cluster token create --role master`, or end the cluster \
+                       with `ipfs-kit cluster leave --force`";
         return Err(refused(Kind::Conflict, message));
     }
     Ok(())

@@ -4,6 +4,7 @@
 
 pub mod admission;
 pub mod auto_role;
+pub mod contacts;
 pub mod detector;
 pub mod discovery;
 pub mod facts;

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 
 use crate::base::{
-    HasKind, Kind, Role,
+    HasKind, Kind, NodeId, Role,
     retry::{self, Retry},
 };
 use crate::cluster::link::{Link, REQUEST_TIMEOUT};
@@ -99,4 +99,19 @@ pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, Clus
         Ok(record)
     })
     .await
+}
+
+/// Revokes the recorded tokens that the master `node` has created.
+pub(crate) async fn revoke_created_by(link: &Link, node: NodeId) -> Result<(), ClusterError> {
+    let mut records = link.rows::<Tokens>(REQUEST_TIMEOUT).await?;
+    records.retain(|_, record| record.by == node && !record.revoked);
+
+    for id in records.keys() {
+        match revoke(link, id).await {
+            // The token has expired.
+            Err(error) if error.kind() == Kind::NotFound => {}
+            revoked => drop(revoked?),
+        }
+    }
+    Ok(())
 }

@@ -101,8 +101,9 @@ pub fn has(kinds: &[String], feature: &str) -> bool {
 /// The error of a task whose program may not run.
 pub fn not_allowed(author: PeerId) -> String {
     format!(
-        "programs sent by {author} are not allowed; on a worker, add that peer to the list \
-         with `ipfs-kit config set tasks.program_authors PEER,…`"
+        "programs sent by {author} are not allowed; on each node that is to run them, run \
+         `ipfs-kit config set tasks.program_authors {author}`, adding any other authors \
+         after commas"
     )
 }
 

@@ -18,7 +18,7 @@ use super::{
         member_file::{self, MemberFile},
         peer_limits::PeerLimits,
     },
-    membership::{Members, discovery, introduction, relay},
+    membership::{Members, contacts, discovery, introduction, relay},
     model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
     pins::{self, PinTracker, Replicator},
     privacy::{self, RosterFeed},
@@ -234,6 +234,7 @@ pub(crate) async fn start(
         );
         tasks.spawn("duties of the leader", lead(master.clone(), roster.clone()));
         tasks.spawn("roster server", privacy::server::run(roster.clone()));
+        tasks.spawn("list of leechers", contacts::run(link.clone()));
         tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
         tasks.spawn(

@@ -190,6 +190,14 @@ pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKe
         return Ok(key);
     }
 
+    if name == "tasks.program_authors" {
+        let why = format!(
+            "each node decides whose programs it runs; run `ipfs-kit config set {name} any` on \
+             the workers, or list peer IDs in place of `any`"
+        );
+        return Err(refused(Kind::Invalid, why));
+    }
+
     let known: Vec<&str> = own_keys().map(|key| key.name).collect();
     let why = format!(
         "unknown cluster setting `{name}`: expected one of {}, or a node setting from \

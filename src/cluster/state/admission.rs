@@ -49,6 +49,27 @@ impl Table for RemovedLeechers {
     }
 }
 
+/// What the masters last saw of a leecher.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeecherContact {
+    /// When a master saw the leecher, in milliseconds since 1970.
+    pub seen_ms: u64,
+    /// When its certificate expires, in milliseconds since 1970.
+    pub expires_ms: u64,
+}
+
+/// The leechers with a certificate, by peer id. The table is for operators, and admits no one.
+pub struct LeecherContacts;
+
+impl Table for LeecherContacts {
+    const NAME: &str = "leechers";
+    type Row = LeecherContact;
+
+    fn expires_ms(contact: &LeecherContact) -> Option<u64> {
+        Some(contact.expires_ms)
+    }
+}
+
 /// Why the leader evicted a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -113,6 +113,9 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         Vec::new()
     };
     notes.extend(reply.status.members.iter().filter_map(drain_note));
+    if reply.status.members.len() == 1 {
+        notes.push("pins have at most one copy until a worker or another master joins".into());
+    }
 
     let ClusterReply {
         status,

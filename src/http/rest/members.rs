@@ -82,7 +82,7 @@ pub struct ChangedMember {
     pub role: Role,
     /// `alive`, `lost`, `draining` or `removed`
     pub state: String,
-    /// Set when pins are below their target of copies without this member
+    /// Set when pins are below their target of copies without this member, or it was a master
     #[serde(default)]
     pub warning: Option<String>,
 }
@@ -101,8 +101,8 @@ pub struct LeaderReply {
 pub struct LeaveReply {
     /// ID of the cluster that the node was in
     pub cluster: String,
-    /// Set when pins are below their target of copies without this member, or no master has
-    /// confirmed that it left
+    /// Set when pins are below their target of copies without this member, it was a master, or no
+    /// master has confirmed that it left
     #[serde(default)]
     pub warning: Option<String>,
 }
@@ -110,6 +110,10 @@ pub struct LeaveReply {
 const UNCONFIRMED: &str = "no master has confirmed the departure; if the cluster still exists, it \
     lists this node as lost until `ipfs-kit cluster remove`. This node's copies are now its own \
     pins, named 'cluster'";
+
+const KEY_REMAINS: &str = "a master cannot be revoked: it may have kept the cluster's key, with \
+    which it can admit any node. If you do not trust that machine, found a new cluster";
+const TOKENS_REVOKED: &str = "the join tokens that this master created are revoked";
 
 /// The size of the chunks in which a backup is sent.
 const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
@@ -133,6 +137,14 @@ fn changed(member: Member) -> Reply<ChangedMember> {
     }))
 }
 
+/// Appends `more` to a warning.
+fn add_warning(warning: &mut Option<String>, more: &str) {
+    *warning = Some(match warning.take() {
+        Some(first) => format!("{first}; {more}"),
+        None => more.to_owned(),
+    });
+}
+
 /// Ends a membership.
 pub async fn remove(
     State(node): State<Node>,
@@ -143,7 +155,7 @@ pub async fn remove(
         member: id_of(&node, &request.member).await?,
         ..request
     };
-    let warning = cluster.removal_warning(Some(&request.member)).await;
+    let mut warning = cluster.removal_warning(Some(&request.member)).await;
 
     match (
         cluster.remove(&request.member, request.force).await,
@@ -161,10 +173,16 @@ pub async fn remove(
                 warning,
             }))
         }
-        (removed, _) => Ok(axum::Json(ChangedMember {
-            warning,
-            ..changed(removed?)?.0
-        })),
+        (removed, _) => {
+            let removed = changed(removed?)?.0;
+            if removed.role == Role::Master {
+                add_warning(
+                    &mut warning,
+                    &format!("{TOKENS_REVOKED}, but {KEY_REMAINS}"),
+                );
+            }
+            Ok(axum::Json(ChangedMember { warning, ..removed }))
+        }
     }
 }
 
@@ -189,12 +207,16 @@ pub async fn set_role(
     State(node): State<Node>,
     Json(request): Json<RoleRequest>,
 ) -> Reply<ChangedMember> {
-    changed(
-        node.online()?
-            .cluster
-            .set_role(&id_of(&node, &request.member).await?, request.role)
-            .await?,
-    )
+    let cluster = &node.online()?.cluster;
+    let masters = cluster.logged_masters();
+    let member = id_of(&node, &request.member).await?;
+    let member = cluster.set_role(&member, request.role).await?;
+
+    let is_demoted = member.role != Role::Master && masters.contains(&member.peer);
+    Ok(axum::Json(ChangedMember {
+        warning: is_demoted.then(|| KEY_REMAINS.to_owned()),
+        ..changed(member)?.0
+    }))
 }
 
 /// Transfers leadership to another master.
@@ -224,6 +246,12 @@ pub async fn leave(
         let cluster = &node.online()?.cluster;
         if cluster.stranding().is_none() {
             warning = cluster.removal_warning(None).await;
+        }
+
+        // The cluster ends with its only master.
+        let is_master = *cluster.watch_role().borrow() == Some(Role::Master);
+        if is_master && cluster.logged_masters() != [node.peer_id()] {
+            add_warning(&mut warning, KEY_REMAINS);
         }
         cluster.depart(request.force).await?
     };

@@ -15,6 +15,7 @@ pub mod doctor;
 pub(crate) mod entries;
 mod events;
 pub mod jobs;
+pub(crate) mod leechers;
 mod local_pins;
 pub(crate) mod member_names;
 pub mod members;

@@ -152,6 +152,12 @@ fn cluster() -> Vec<Route> {
         )
         .note("As `members` of `cluster status`."),
         Route::get(
+            "/api/v1/cluster/leechers",
+            Read,
+            "List leechers with their last contact",
+            super::leechers::list,
+        ),
+        Route::get(
             "/api/v1/cluster/resources",
             Read,
             "Show load, memory and disk space",

@@ -29,6 +29,12 @@ impl TaskRunner {
         runner
     }
 
+    /// Whether this runner takes the node's own programs only because it is the owner's.
+    pub(crate) async fn relies_on_owner(&self) -> bool {
+        self.reload().await;
+        self.registry.is_for_owner && !handlers::allows(&self.handler_features(), self.peer())
+    }
+
     async fn reload(&self) {
         if let Some(programs) = self.registry.programs()
             && programs.reload().await

@@ -100,13 +100,29 @@ fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
         "{reply:?}"
     );
 
-    // In a cluster the workers decide.
+    // Founding a cluster takes nothing from the owner, and gives nothing to others.
     daemon.ok(&["cluster", "init"]);
     daemon.ok(&["task", "submit", "noop", "--wait"]);
-    assert_says(&run(&world, LINE), false, "tasks.program_authors");
+    let leecher = world.join(&daemon, "leecher", "leecher");
+    assert_says(&run(&world, LINE), true, "2 of them reused");
+    let bundled = format!("{LINE} --env A=b");
+    assert_says(&run(&world, &bundled), true, "2 of 2 tasks completed");
+    for other in [
+        format!("{remote} --api-token-file token"),
+        format!("{LINE} --repo {}", leecher.repo.display()),
+    ] {
+        assert_says(&run(&world, &other), false, "tasks.program_authors");
+    }
+
+    // Once there are workers, they decide.
+    let _worker = world.join(&daemon, "worker", "worker");
+    daemon.ok(&["task", "submit", "noop", "--wait"]);
+    let remedy = format!("config set tasks.program_authors {}", daemon.peer);
+    assert_says(&run(&world, LINE), false, &remedy);
 
     daemon.stop();
     assert_says(&run(&world, LINE), false, "no daemon is running");
+    assert_says(&run(&world, LINE), false, "--parallel 0");
     assert_says(
         &run(&world, &format!("{LINE} --parallel 0")),
         true,

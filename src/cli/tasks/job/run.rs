@@ -234,7 +234,12 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         context.note(&format!("note: {note}"));
     }
 
-    let node = reach::node(context, node_needed(&job, detach, context)).await?;
+    let need = node_needed(&job, detach, context);
+    let node = reach::node(context, need).await.inspect_err(|_| {
+        if need == Need::Daemon && !detach && reach::named_api(context).is_none() {
+            context.note("note: with `--parallel 0`, a member runs a job without its daemon");
+        }
+    })?;
     let client = node
         .client()
         .clone()
