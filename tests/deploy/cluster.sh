@@ -6,7 +6,7 @@
 #   scaling          fewer and more workers and masters, and new disks for both
 #   values           TLS, S3, settings, volumes, user ID and gateway
 #   migration        from the anonymous volumes of the released Compose file
-#   programs         README's job on the worker image, under both; also needs buildah, debootstrap and PyPI
+#   programs         the guide's job on the worker image, under both; also needs buildah, debootstrap and PyPI
 #   private          both found a private cluster
 # Needs root, and Debian's dnsmasq-base, prometheus, python3-yaml, openssl and iproute2.
 # shellcheck source=tools.sh

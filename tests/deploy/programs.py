@@ -1,4 +1,4 @@
-"""Runs README's job from outside the cluster, on the worker image, under Compose and the chart. Run by cluster.sh."""
+"""Runs the job of docs/guides/programs.md from outside the cluster, on the worker image, under Compose and the chart. Run by cluster.sh."""
 
 import json
 import os
@@ -61,13 +61,13 @@ def run_jobs(name: str, members: list[Container]) -> None:
     assert worker.passes(["python3", "-c", "import zlib"]) and not worker.passes(["python3", "-c", "import PIL"])
     assert not master.passes(["sh", "-c", "true"])
 
-    readme = (ROOT / "README.md").read_text().splitlines()
-    [line] = [line.removeprefix("$ ") for line in readme if line.startswith("$ ipfs-kit job run --program ./resize.py")]
+    guide = (ROOT / "docs/guides/programs.md").read_text().splitlines()
+    [line] = [line for line in guide if line.startswith("ipfs-kit job run --program ./resize.py --each")]
     submit(master, line)
     assert contents(HOME / "small") == contents(HOME / "expected")
     assert json.loads(submit(master, f"{line} --format json"))["reused"] == PHOTOS
     shutil.rmtree(HOME / "small")
-    passed(f"{name}: README's job equals a local loop, and is reused")
+    passed(f"{name}: the guide's job equals a local loop, and is reused")
 
     submit(master, f"ipfs-kit job run --program ./program.sh --over ./photos --chunk {PHOTOS} -o {name}")
     assert_sandboxed(HOME / name)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Libraries travel with the job: README's line with Pillow from PyPI, and the rest with wheels that are made here.
+"""Libraries travel with the job: the guide's line with Pillow from PyPI, and the rest with wheels that are made here.
 
     libraries.py [CASE…]
 
@@ -89,7 +89,7 @@ def join(master: Node, name: str, program: str = KIT, python: str = "") -> Node:
     return worker
 
 
-def readme() -> None:
+def guide() -> None:
     master = submitter("master")
     master.ok("cluster init")
     workers = [join(master, name) for name in ("one", "two")]
@@ -97,8 +97,8 @@ def readme() -> None:
     for number in range(4):
         write(f"photos/{number}.ppm", "P6 512 128 255\n" + str(number) * (512 * 128 * 3))
 
-    lines = (ROOT / "README.md").read_text().splitlines()
-    [line] = [line.removeprefix("$ ipfs-kit ") for line in lines if line.startswith("$ ipfs-kit job run --program ./resize.py")]
+    lines = (ROOT / "docs/guides/programs.md").read_text().splitlines()
+    [line] = [line.removeprefix("ipfs-kit ") for line in lines if line.startswith("ipfs-kit job run --program ./resize.py --each")]
     master.ok(line)
     for number in range(4):
         assert Path(f"small/{number}.ppm").read_text() == "P6\n256 64\n255\n" + str(number) * (256 * 64 * 3)
@@ -234,7 +234,7 @@ def released() -> None:
 
 if __name__ == "__main__":
     os.environ |= {"UV": UV, "IPFS_KIT_BIN": KIT}
-    for case in sys.argv[1:] or ["readme", "stable_cids", "requirements", "mixed_workers", "full_disk"]:
+    for case in sys.argv[1:] or ["guide", "stable_cids", "requirements", "mixed_workers", "full_disk"]:
         with scope():
             globals()[case]()
         print(f"ok    {case}", flush=True)
