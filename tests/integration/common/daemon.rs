@@ -41,7 +41,7 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// The command that starts a daemon on `repo`, with its output piped.
+    /// The command that starts a daemon on `repo`.
     fn command(&self, repo: &Path) -> Command {
         let path = if self.program.is_empty() {
             binary_path()
@@ -71,11 +71,7 @@ impl<'a> Start<'a> {
             command.args(["--join", address, "--token", token, "--role", role]);
         }
 
-        command
-            .args(&self.extra)
-            .envs(self.env.iter().copied())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+        command.args(&self.extra).envs(self.env.iter().copied());
         command
     }
 }
@@ -108,7 +104,13 @@ impl Daemon {
 
     /// Starts a daemon; returns its output when it ends before being ready.
     pub fn try_start(repo: &Path, start: &Start) -> Result<Daemon, String> {
-        let mut child = start.command(repo).spawn().expect("the binary starts");
+        Self::spawn(repo, &mut start.command(repo))
+    }
+
+    /// As [`Daemon::try_start`], with a command that runs a daemon on `repo`.
+    pub fn spawn(repo: &Path, command: &mut Command) -> Result<Daemon, String> {
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("the binary starts");
 
         let (sender, lines) = mpsc::sync_channel(64);
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));

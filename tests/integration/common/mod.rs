@@ -8,8 +8,11 @@ mod cluster;
 mod command;
 mod daemon;
 mod data;
+mod network;
 mod requests;
 mod skip;
 mod wait;
 
-pub use self::{cluster::*, command::*, daemon::*, data::*, requests::*, skip::*, wait::*};
+pub use self::{
+    cluster::*, command::*, daemon::*, data::*, network::*, requests::*, skip::*, wait::*,
+};
