@@ -3,7 +3,7 @@
 
     libraries.py [CASE…]
 
-UV names uv; by default it is installed from PyPI. The case `released` needs a binary in IPFS_KIT_RELEASED.
+UV names uv; by default it is installed from PyPI. The cases `released` and `released_results` need a binary in IPFS_KIT_RELEASED.
 """
 
 import json
@@ -11,10 +11,10 @@ import os
 import shutil
 import subprocess
 import sys
-import zipfile
 from pathlib import Path
 
 from garage import KIT, MIB, TARGET, Node, eventually, scope
+from package_index import Index, build_wheel
 
 ROOT = Path(__file__).resolve().parents[2]
 RELEASED = os.path.abspath(os.environ.get("IPFS_KIT_RELEASED", ""))
@@ -40,20 +40,9 @@ def write(name: str, text: str, encoding: str = "utf-8") -> None:
 
 def wheel(version: int, tag: str = "py3-none-any") -> str:
     """Writes the package `greeting`, whose command `greet` prints its version."""
-    info = f"greeting-{version}.dist-info"
-    files = {
-        "greeting.py": "from importlib.metadata import version\ndef main(): print('hello', version('greeting'))\n",
-        f"{info}/METADATA": f"Metadata-Version: 2.1\nName: greeting\nVersion: {version}\n",
-        f"{info}/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n",
-        f"{info}/entry_points.txt": "[console_scripts]\ngreet = greeting:main\n",
-    }
-    files[f"{info}/RECORD"] = "".join(f"{name},,\n" for name in [*files, f"{info}/RECORD"])
-
     path = f"wheels/greeting-{version}-{tag}.whl"
     os.makedirs("wheels", exist_ok=True)
-    with zipfile.ZipFile(path, "w") as archive:
-        for name, text in files.items():
-            archive.writestr(name, text)
+    Path(path).write_bytes(build_wheel("greeting", version, "hello", tag))
     return path
 
 
@@ -129,12 +118,6 @@ def stable_cids() -> None:
     assert second.ok("job pack greet.py") == cid
     assert result(second, cid) == "hello 1"
 
-    # The remembered CID is of no use once its blocks are gone.
-    first.kill()
-    first.start().ok("repo gc")
-    first.fails(f"block stat --offline {cid}", cid)
-    assert first.ok("job pack greet.py") == cid
-
 
 def requirements() -> None:
     node = alone()
@@ -157,6 +140,142 @@ def requirements() -> None:
     node.fails("job pack typo.py", "pip install uv")
 
 
+def with_indexes() -> tuple[Node, str]:
+    """A submitter whose default index has versions 1, 2 and 5, and the URL of a team's index with 1 and 3."""
+    public = Index("public")
+    public.publish(1, 2, 5)
+    team = Index("team")
+    team.publish(1, 3)
+    write("in/a", "a")
+    write("system/uv/uv.toml", f'[[index]]\nurl = "{public.url}"\ndefault = true\n')
+
+    node = Node("node", tasks_program_authors="self").start()
+    node.env |= {"UV": UV, "UV_PYTHON": sys.executable, "HOME": os.path.abspath("home"), "XDG_CONFIG_DIRS": os.path.abspath("system")}
+    return node, team.url
+
+
+def script(name: str, metadata: str) -> None:
+    lines = "".join(f"# {line}\n" for line in metadata.splitlines())
+    write(name, SCRIPT.replace("# ///\n", f"{lines}# ///\n"))
+
+
+def uv(node: Node, line: str) -> str:
+    """Runs uv without its cache, whose environments would keep their versions."""
+    return subprocess.check_output([UV, "--quiet", "--no-cache", *line.split()], env=node.env, text=True).strip()
+
+
+def assert_as_uv_run(node: Node, program: str, expected: str) -> None:
+    found = {"job": result(node, f"{program} --reuse"), "uv run": uv(node, f"run {program}")}
+    assert set(found.values()) == {expected}, (expected, found)
+
+
+def only_from(url: str) -> str:
+    return f'[[tool.uv.index]]\nname = "team"\nurl = "{url}"\nexplicit = true\n[tool.uv.sources]\ngreeting = {{index = "team"}}\n'
+
+
+def script_settings() -> None:
+    node, team = with_indexes()
+    private = Index("private", login="me:word")
+    private.publish(4)
+    node.env |= {"UV_INDEX_TEAM_USERNAME": "me", "UV_INDEX_TEAM_PASSWORD": "word", "UV_NO_CACHE": "1"}
+
+    for metadata, expected in [
+        ("", "public 5"),
+        (f'[[tool.uv.index]]\nurl = "{team}"', "team 3"),
+        (only_from(private.url), "private 4"),
+        (f'[tool.uv]\nextra-index-url = ["{private.url.replace("//", "//me:word@")}"]', "private 4"),
+        ('[tool.uv]\nexclude-newer = "2003-01-01T00:00:00Z"', "public 2"),
+        ('tool = {uv = {resolution = "lowest-direct"}}', "public 1"),
+        ('[tool.uv]\noverride-dependencies = ["greeting==2"]', "public 2"),
+        (f'[tool.uv.sources]\ngreeting = {{path = "../{wheel(7)}"}}', "hello 7"),
+    ]:
+        script("p/x.py", metadata)
+        assert_as_uv_run(node, "./p/x.py", expected)
+    assert os.listdir("p") == ["x.py"]
+
+    write("more.txt", "greeting")
+    node.fails("job pack p/x.py --requirements more.txt", "cannot be combined")
+    write("p/x.py", f"#!/usr/bin/env -S uv run --index {team} --script\n{SCRIPT}")
+    node.fails("job pack p/x.py", "cannot apply `--index`")
+
+
+def script_locks() -> None:
+    node, _ = with_indexes()
+    script("p/main.py", "")
+    assert result(node, "./p/main.py") == "public 5"
+    for version in 1, 2:
+        uv(node, f"lock --script p/main.py --upgrade-package greeting=={version}")
+        assert_as_uv_run(node, "./p/main.py", f"public {version}")
+    assert result(node, "./p") == "public 2"
+
+    lock = Path("p/main.py.lock").read_text()
+    write("p/main.py", SCRIPT.replace('"greeting"', '"greeting>2"'))
+    node.fails("job pack p/main.py", "needs to be updated")
+    node.env["UV_FROZEN"] = "1"
+    assert_as_uv_run(node, "./p/main.py", "public 2")
+    assert Path("p/main.py.lock").read_text() == lock
+
+
+def projects() -> None:
+    node, team = with_indexes()
+    project = '[project]\nname = "p"\nversion = "1"\nrequires-python = ">=3.8"\ndependencies = ["greeting"]\n'
+    write("greet", "#!/bin/sh\ngreet\n")
+    program = "./greet --requirements all/p/pyproject.toml"
+
+    write("all/p/pyproject.toml", f'{project}[[tool.uv.index]]\nurl = "{team}"\n')
+    assert result(node, program) == "team 3"
+    assert os.listdir("all/p") == ["pyproject.toml"]
+    uv(node, "lock --project all/p --upgrade-package greeting==1")
+    assert result(node, program) == "team 1"
+
+    os.remove("all/p/uv.lock")
+    write("all/p/pyproject.toml", project)
+    write("all/pyproject.toml", '[tool.uv.workspace]\nmembers = ["p"]\n')
+    uv(node, "lock --project all --upgrade-package greeting==2")
+    assert result(node, program) == "public 2"
+
+    # A project's overrides do not apply to its scripts, but its indexes do.
+    script("q/x.py", "")
+    write("q/pyproject.toml", f'{project}[tool.uv]\noverride-dependencies = ["greeting==1"]\nindex = [{{url = "{team}"}}]\n')
+    assert_as_uv_run(node, "./q/x.py", "team 3")
+    write("q/pyproject.toml", '[tool.uv]\nresolution = "misspelt"\n')
+    node.fails("job pack q/x.py", "ignored settings")
+
+
+def cached_resolutions() -> None:
+    node, team = with_indexes()
+    script("p/x.py", "")
+    cid = node.ok("job pack p/x.py")
+
+    # The remembered CID needs no uv, but is of no use once its blocks are gone.
+    node.env["UV"] = "/bin/false"
+    assert node.ok("job pack p/x.py") == cid
+    node.env["UV"] = UV
+    node.kill()
+    node.start().ok("repo gc")
+    node.fails(f"block stat --offline {cid}", cid)
+    assert node.ok("job pack p/x.py") == cid
+
+    for file in "home/.config/uv/uv.toml", "uv.toml", "p/uv.toml", "named.toml":
+        if file == "named.toml":
+            node.env["UV_CONFIG_FILE"] = file
+        for resolution, expected in ("lowest", "team 1"), ("highest", "team 3"):
+            write(file, f'resolution = "{resolution}"\nindex = [{{url = "{team}"}}]\n')
+            assert_as_uv_run(node, "./p/x.py", expected)
+
+    write("named.toml", 'no-index = true\nfind-links = ["wheels"]\n')
+    for version in 1, 2:
+        wheel(version)
+        assert_as_uv_run(node, "./p/x.py", f"hello {version}")
+
+    del node.env["UV_CONFIG_FILE"]
+    node.env["UV_CONSTRAINT"] = "limits.txt"
+    for version in 1, 3:
+        write("limits.txt", f"greeting=={version}")
+        assert result(node, "./p/x.py") == f"team {version}"
+    node.fails("job pack p/x.py --requirements limits.txt", "different settings")
+
+
 def mixed_workers() -> None:
     master = alone()
     master.ok("cluster init")
@@ -171,6 +290,14 @@ def mixed_workers() -> None:
     wheel(2, "cp38-cp38-manylinux_2_28_aarch64")
     write("greet.py", SCRIPT)
     assert "greeting-2.dist-info" in master.ok(f"ls {master.ok('job pack greet.py')}/python-3.8-aarch64-manylinux_2_31")
+
+    # With settings, uv chooses for this machine's Python and later ones, unless the script says otherwise.
+    wheel(3, "cp38-cp38-manylinux_2_28_aarch64")
+    settings = f'[tool.uv]\nno-index = true\nfind-links = ["{os.path.abspath("wheels")}"]'
+    script("own.py", settings)
+    assert b"set `requires-python`" in master.run("job pack own.py").stderr
+    script("own.py", f'requires-python = ">=3.8"\n{settings}')
+    assert "greeting-3.dist-info" in master.ok(f"ls {master.ok('job pack own.py')}/python-3.8-aarch64-manylinux_2_31")
 
     write("greet.py", SCRIPT.replace("# dep", '# requires-python = ">=3.9"\n# dep'))
     for number in range(6):
@@ -232,9 +359,32 @@ def released() -> None:
     assert master.json(f"{job} ./p --chunk 1")["tasks"] == 8
 
 
+def released_results() -> None:
+    """Releases up to 0.2.0 cached corrupt results for this program."""
+    master = Node("master").start()
+    master.ok("cluster init")
+    worker = join(master, "old", RELEASED)
+    write("in/a", "")
+    write("both", "#!/bin/sh\necho the-whole-result >output/a; echo done\n")
+
+    job = "job run --program ./both --each --reuse --over ./in -o out"
+    notes = master.json(job)["notes"]
+    assert Path("out/a").read_text() == "done\nhole-result\n"
+    assert master.json(job)["reused"] == 1
+
+    worker.stop()
+    worker.program = KIT
+    worker.start()
+    master.ok("task submit noop --needs old --wait")
+    assert [master.json(job)["reused"] for _ in range(2)] == [0, 1]
+    assert Path("out/a").read_text() == "the-whole-result\n"
+    assert "members run an earlier release" in str(notes)
+
+
 if __name__ == "__main__":
     os.environ |= {"UV": UV, "IPFS_KIT_BIN": KIT}
-    for case in sys.argv[1:] or ["guide", "stable_cids", "requirements", "mixed_workers", "full_disk"]:
+    choices_of_uv = ["script_settings", "script_locks", "projects", "cached_resolutions"]
+    for case in sys.argv[1:] or ["guide", "stable_cids", "requirements", *choices_of_uv, "mixed_workers", "full_disk"]:
         with scope():
             globals()[case]()
         print(f"ok    {case}", flush=True)

@@ -103,6 +103,11 @@ def test_libraries_travel_with_the_function(kit: IPFSKit, texts: Path, tmp_path:
         kit.map(flip, texts, glob="a.txt")
     assert results(kit, kit.map(flip, texts, glob="a.txt", requirements=[str(wheel)])) == {"a.txt": "eno"}
 
+    # Only the project's own settings lead to this wheel.
+    project = tmp_path / "pyproject.toml"
+    project.write_text('[project]\nname = "p"\nversion = "1"\ndependencies = ["mirror"]\n[tool.uv]\nno-index = true\nfind-links = ["."]\n')
+    assert results(kit, kit.map(flip, texts, glob="a.txt", requirements=project)) == {"a.txt": "eno"}
+
 
 def test_a_failure_has_the_remote_traceback_and_the_other_results(kit: IPFSKit, texts: Path) -> None:
     def parse(path: Path) -> int:

@@ -38,8 +38,7 @@ impl Packer<'_> {
             self.line
                 .set(format!("resolving the libraries for {python} with uv"));
             let scratch = temporary_folder()?;
-            let files = requirements.files(scratch.path())?;
-            match uv::install(&files, &python, scratch.path()).await? {
+            match uv::install(requirements, &python, scratch.path()).await? {
                 uv::Outcome::Installed(folder) => {
                     installed.push((name, folder, cache_file, scratch))
                 }

@@ -5,6 +5,7 @@ mod environment;
 mod requirements;
 mod source;
 mod uv;
+mod uv_settings;
 
 use std::{
     collections::BTreeMap,

@@ -1,27 +1,69 @@
-//! A Python program's requirements, from its inline metadata (PEP 723) and a requirements file. uv
-//! reads both itself, but ignores `requires-python`.
+//! A Python program's requirements, from its inline metadata (PEP 723) and a requirements file,
+//! and the settings and lock files that belong to them.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use super::failure;
+use super::{failure, uv_settings};
 use crate::{
     cli::Failure,
     cluster::model::{bundle::Python, handlers::digest},
 };
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
+/// The beginnings of the options by which `uv run` chooses other packages.
+const RESOLVER_OPTIONS: [&str; 18] = [
+    "-U",
+    "-f",
+    "-i",
+    "-w",
+    "--config-file",
+    "--default-index",
+    "--exclude-newer",
+    "--extra-index-url",
+    "--find-links",
+    "--index",
+    "--no-config",
+    "--no-index",
+    "--no-sources",
+    "--prerelease",
+    "--project",
+    "--resolution",
+    "--upgrade",
+    "--with",
+];
 
 #[derive(Default)]
 pub struct Requirements {
-    /// The script's path and inline metadata, if the metadata lists dependencies.
-    inline: Option<(PathBuf, String)>,
-    /// The requirements file and its text.
-    file: Option<(PathBuf, String)>,
-    /// The value of `requires-python`.
+    /// The file of `--requirements`, the script, or both.
+    pub declarations: Vec<Declaration>,
+    /// The folder from which uv searches for its settings.
+    pub settings_folder: PathBuf,
+    /// The value of `requires-python`, which `uv pip` ignores.
     pub python_versions: String,
+}
+
+/// A file that declares libraries.
+pub struct Declaration {
+    pub format: Format,
+    /// An absolute path.
+    pub path: PathBuf,
+    /// The file's text, or a script's metadata.
+    text: String,
+    /// A script's table `tool.uv`.
+    pub inline_settings: Option<toml::Value>,
+    pub lock: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Format {
+    Script,
+    /// A `pyproject.toml`.
+    Project,
+    /// A `requirements.txt`, or another file that `uv pip` reads.
+    List,
 }
 
 impl Requirements {
@@ -34,6 +76,9 @@ impl Requirements {
         }
 
         let mut requirements = Requirements::default();
+        requirements
+            .declarations
+            .extend(file.map(Declaration::read).transpose()?);
         if let Some(metadata) = metadata {
             let versions = value(&metadata, "requires-python").unwrap_or_default();
             if matches(versions, [3, 0, 0]).is_none() {
@@ -47,14 +92,25 @@ impl Requirements {
             }
             requirements.python_versions = versions.into();
 
-            if metadata.contains("dependencies") && value(&metadata, "dependencies") != Some("[]") {
-                requirements.inline = Some((script.into(), metadata));
+            let has_dependencies =
+                metadata.contains("dependencies") && value(&metadata, "dependencies") != Some("[]");
+            if has_dependencies || file.is_some() {
+                check_shebang(text).map_err(|reason| failure(script, reason))?;
+                let inline = Declaration::new(Format::Script, script, metadata)?;
+                if has_dependencies || inline.inline_settings.is_some() {
+                    requirements.declarations.push(inline);
+                }
             }
         }
 
-        if let Some(file) = file {
-            requirements.file = Some((file.into(), read_file(file)?));
+        if let [file, inline] = &requirements.declarations[..]
+            && (file.has_lock_or_settings() || inline.has_lock_or_settings())
+        {
+            return Err(cannot_combine(
+                "a lock file or the script's `[tool.uv]` covers only one of them",
+            ));
         }
+        requirements.settings_folder = settings_folder(&requirements.declarations)?;
         Ok(Some(requirements))
     }
 
@@ -63,44 +119,161 @@ impl Requirements {
         matches(&self.python_versions, python.version) == Some(true)
     }
 
-    /// The files for uv to read. One of them may be generated in `scratch`.
-    pub fn files(&self, scratch: &Path) -> Result<Vec<PathBuf>, Failure> {
-        let mut files: Vec<PathBuf> = self.file.iter().map(|(path, _)| path.clone()).collect();
-        match &self.inline {
-            // Pass the original, because the paths in its metadata are relative to it.
-            Some((script, metadata)) if names_files(script, metadata) => files.push(script.clone()),
-            // The copy has a name and an encoding in which uv finds the metadata.
-            Some((_, metadata)) => {
-                let copy = scratch.join("script.py");
-                let lines: String = metadata.lines().map(|line| format!("# {line}\n")).collect();
-                fs::write(&copy, format!("# /// script\n{lines}# ///\n"))
-                    .map_err(|error| failure(&copy, error))?;
-                files.push(copy);
-            }
-            None => {}
-        }
-        Ok(files)
+    /// Whether `uv export` has to choose the packages. `uv pip` would ignore a lock file and a
+    /// script's settings, and would apply a surrounding project's constraints to a script.
+    pub fn needs_export(&self) -> bool {
+        let [only] = &self.declarations[..] else {
+            return false;
+        };
+        only.has_lock_or_settings()
+            || only.format == Format::Script && uv_settings::has_constraints(&self.settings_folder)
     }
 
     /// The cache key of the resolution for `python`, or `None` if it depends on further files.
     pub fn key(&self, python: &Python) -> Option<String> {
-        let mut texts = Vec::new();
-        for (path, text) in self.inline.iter().chain(&self.file) {
-            if names_files(path, text) {
+        let mut parts = vec![uv_settings::fingerprint(&self.settings_folder)?];
+        for declaration in &self.declarations {
+            let settings = declaration.inline_settings.as_ref();
+            if names_files(&declaration.path, &declaration.text)
+                || settings.is_some_and(|settings| uv_settings::is_volatile("", settings))
+            {
                 return None;
             }
-            texts.push(text);
+
+            parts.push(declaration.text.clone());
+            if let Some(lock) = &declaration.lock {
+                parts.push(read_file(lock).ok()?);
+            }
+        }
+        Some(digest(format!("{python} {parts:?}").as_bytes()))
+    }
+}
+
+impl Declaration {
+    /// Reads the file of `--requirements`.
+    fn read(path: &Path) -> Result<Self, Failure> {
+        let text = read_file(path)?;
+        if path.ends_with("pyproject.toml") {
+            return Declaration::new(Format::Project, path, text);
         }
 
-        // uv's environment variables select indexes and versions.
-        let mut settings: Vec<_> = std::env::vars_os().collect();
-        settings.retain(|(name, _)| {
-            name.as_encoded_bytes().starts_with(b"UV_") && name != "UV_RUN_RECURSION_DEPTH"
-        });
-        settings.sort();
-        Some(digest(
-            format!("{python} {texts:?} {settings:?}").as_bytes(),
-        ))
+        match metadata(&text).map_err(|reason| failure(path, reason))? {
+            Some(metadata) => Declaration::new(Format::Script, path, metadata),
+            None => Declaration::new(Format::List, path, text),
+        }
+    }
+
+    fn new(format: Format, path: &Path, text: String) -> Result<Self, Failure> {
+        // The file may be a link, whose lock file and settings are beside the link.
+        let folder = Path::new(".").join(path).with_file_name("").canonicalize();
+        let folder = folder.map_err(|error| failure(path, error))?;
+        let path = folder.join(path.file_name().unwrap_or_default());
+
+        let mut inline_settings = None;
+        if format == Format::Script {
+            let document = text.parse::<toml::Table>().map_err(|error| {
+                failure(
+                    &path,
+                    format!("invalid `# /// script` block: {}", error.message()),
+                )
+            })?;
+            inline_settings = uv_settings::tool_table(&document);
+        }
+
+        let lock = match format {
+            Format::Script => Some(path.with_added_extension("lock")).filter(|lock| lock.exists()),
+            Format::Project => uv_settings::project_lock(&folder),
+            Format::List => None,
+        };
+        Ok(Declaration {
+            format,
+            path,
+            text,
+            inline_settings,
+            lock,
+        })
+    }
+
+    fn has_lock_or_settings(&self) -> bool {
+        self.lock.is_some() || self.inline_settings.is_some()
+    }
+
+    pub fn folder(&self) -> &Path {
+        self.path.parent().expect("the path is absolute")
+    }
+
+    /// The file for `uv pip` to read, which may be generated as `copy`.
+    pub fn file_for_pip(&self, copy: PathBuf) -> Result<PathBuf, Failure> {
+        // The paths in a script's metadata are relative to the original.
+        if self.format != Format::Script || names_files(&self.path, &self.text) {
+            return Ok(self.path.clone());
+        }
+
+        // The copy has a name and an encoding in which uv finds the metadata.
+        let lines: String = self
+            .text
+            .lines()
+            .map(|line| format!("# {line}\n"))
+            .collect();
+        fs::write(&copy, format!("# /// script\n{lines}# ///\n"))
+            .map_err(|error| failure(&copy, error))?;
+        Ok(copy)
+    }
+}
+
+/// The folder whose settings apply: that of a script or a project, as for `uv run`, or the working
+/// folder for a list, as for `uv pip`. The working folder also stands in for one without settings.
+fn settings_folder(declarations: &[Declaration]) -> Result<PathBuf, Failure> {
+    let working = std::env::current_dir().map_err(|error| failure(Path::new("."), error))?;
+
+    let mut found = Vec::new();
+    for declaration in declarations {
+        let folder = match declaration.format {
+            Format::Project if declaration.lock.is_some() => {
+                return Ok(declaration.folder().into());
+            }
+            Format::Project | Format::Script => declaration.folder(),
+            Format::List => &working,
+        };
+        found.extend(uv_settings::nearest(folder).map(|file| (folder.to_owned(), file)));
+    }
+
+    match &found[..] {
+        [(_, first), (_, second)] if first != second => Err(cannot_combine(&format!(
+            "they have different settings, in {} and {}",
+            first.display(),
+            second.display()
+        ))),
+        [(folder, _), ..] => Ok(folder.clone()),
+        [] => Ok(working),
+    }
+}
+
+fn cannot_combine(reason: &str) -> Failure {
+    Failure::new(format!(
+        "`--requirements` cannot be combined with this script's metadata, because {reason}; declare \
+         all libraries in one of the two files"
+    ))
+}
+
+/// Fails if the script's `#!` line tells `uv run` to choose other packages.
+fn check_shebang(script: &str) -> Result<(), String> {
+    let shebang = script.lines().next().filter(|line| line.starts_with("#!"));
+    let Some((_, arguments)) = shebang.and_then(|line| line.split_once("uv ")) else {
+        return Ok(());
+    };
+
+    let chooses = |word: &&str| {
+        RESOLVER_OPTIONS
+            .iter()
+            .any(|option| word.starts_with(option))
+    };
+    match arguments.split([' ', '\t', '=']).find(chooses) {
+        Some(option) => Err(format!(
+            "a job cannot apply `{option}` of the `#!` line; use `dependencies` or `[tool.uv]` in \
+             the `# /// script` block instead"
+        )),
+        None => Ok(()),
     }
 }
 
@@ -148,7 +321,7 @@ fn metadata(script: &str) -> Result<Option<String>, &'static str> {
 }
 
 /// The first line of a key's value, without quotes and comment.
-fn value<'a>(toml: &'a str, key: &str) -> Option<&'a str> {
+pub fn value<'a>(toml: &'a str, key: &str) -> Option<&'a str> {
     let bare = |text: &'a str| text.trim().trim_matches(['"', '\'']);
     let (_, value) = toml
         .lines()
@@ -175,7 +348,9 @@ fn names_files(path: &Path, text: &str) -> bool {
         .filter_map(|line| line.trim().split('#').next())
         .any(|line| {
             let mut words = line.split([' ', '\t', '"', '\'', '=', '@', ';', '[']);
+            let is_index = line.starts_with("-i") || line.contains("-index-url");
             options.iter().any(|option| line.starts_with(option))
+                || is_index && !line.contains("://")
                 || ["file:", "${", "path =", "path="]
                     .iter()
                     .any(|mark| line.contains(mark))
@@ -184,7 +359,7 @@ fn names_files(path: &Path, text: &str) -> bool {
 }
 
 /// Whether a version meets specifiers such as `>=3.9, !=3.10.*`; `None` if they are malformed.
-fn matches(specifiers: &str, version: [u32; 3]) -> Option<bool> {
+pub fn matches(specifiers: &str, version: [u32; 3]) -> Option<bool> {
     let mut all = true;
     for specifier in specifiers
         .split(',')

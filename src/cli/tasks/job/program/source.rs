@@ -119,8 +119,10 @@ impl Source {
             ));
         }
 
-        let requirements = self.path.join("requirements.txt");
-        if self.requirements.is_none() && requirements.exists() {
+        let files = ["requirements.txt", "pyproject.toml"].map(|name| self.path.join(name));
+        if self.requirements.is_none()
+            && let Some(requirements) = files.iter().find(|file| file.exists())
+        {
             notes.push(format!(
                 "no libraries are sent; pass `--requirements {}`",
                 requirements.display()

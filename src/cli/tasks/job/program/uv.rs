@@ -1,15 +1,22 @@
 //! Runs uv to install wheels for another machine, and normalizes the installation so that its CID
 //! is reproducible.
+//!
+//! Only `uv pip` installs for a Python that this machine lacks, but it ignores lock files and a
+//! script's settings. With those, `uv export` first chooses the exact wheels, as `uv run` would.
 
 use std::{
-    fs, io,
+    env, fs, io,
     path::{Path, PathBuf},
     process::Stdio,
 };
 
 use tokio::process::Command;
 
-use super::failure;
+use super::{
+    failure,
+    requirements::{Declaration, Format, Requirements, matches, value},
+    uv_settings,
+};
 use crate::{
     cli::{Failure, output::printable::printable},
     cluster::model::bundle::Python,
@@ -30,29 +37,26 @@ pub enum Outcome {
     Refused(String),
 }
 
-/// Installs the requirements in `files` into a new folder in `scratch`.
+/// A step's value, or the explanation for [`Outcome::Refused`].
+type Step<T> = Result<T, String>;
+
+/// Installs the requirements into a new folder in `scratch`.
 pub async fn install(
-    files: &[PathBuf],
+    requirements: &Requirements,
     python: &Python,
     scratch: &Path,
 ) -> Result<Outcome, Failure> {
     let target = scratch.join("libraries");
     fs::create_dir(&target).map_err(|error| failure(&target, error))?;
-    if files.is_empty() {
+    if requirements.declarations.is_empty() {
         return Ok(Outcome::Installed(target));
     }
 
-    let uv = std::env::var_os("UV")
-        .filter(|uv| !uv.is_empty())
-        .unwrap_or_else(|| "uv".into());
-
     // Install only wheels, without bytecode: both builds would target this machine.
-    let mut command = Command::new(&uv);
+    let mut command = uv(requirements);
     command.args([
         "pip",
         "install",
-        "--quiet",
-        "--color=never",
         "--only-binary=:all:",
         "--no-compile-bytecode",
     ]);
@@ -62,36 +66,118 @@ pub async fn install(
         .arg("--target")
         .arg(&target)
         .env_remove("UV_COMPILE_BYTECODE");
-    for file in files {
-        command.arg("-r").arg(Path::new(".").join(file));
+
+    for (number, declaration) in requirements.declarations.iter().enumerate() {
+        let file = if requirements.needs_export() {
+            match export(uv(requirements), declaration, python, scratch).await? {
+                Ok(file) => file,
+                Err(reason) => return Ok(Outcome::Refused(reason)),
+            }
+        } else {
+            declaration.file_for_pip(scratch.join(format!("script-{number}.py")))?
+        };
+        command.arg("-r").arg(file);
+
+        // Exported URLs have no credentials, which uv finds by the indexes. Arguments would show
+        // them to other users.
+        if let Some(settings) = &declaration.inline_settings {
+            let mut indexes = Vec::from_iter(env::var("UV_INDEX"));
+            indexes.extend(uv_settings::indexes(settings));
+            command.env("UV_INDEX", indexes.join(" "));
+        }
     }
 
+    if let Err(reason) = run(command).await? {
+        return Ok(Outcome::Refused(reason));
+    }
+    normalize(&target)
+        .map_err(|error| Failure::new(format!("failed to pack the libraries: {error}")))?;
+    Ok(Outcome::Installed(target))
+}
+
+/// Writes the URLs and hashes of the chosen packages into a file in `scratch` (PEP 751). The user's
+/// lock file is never written.
+async fn export(
+    mut command: Command,
+    declaration: &Declaration,
+    python: &Python,
+    scratch: &Path,
+) -> Result<Step<PathBuf>, Failure> {
+    let file = scratch.join("pylock.toml");
+    command
+        .args(["export", "--format=pylock.toml", "--output-file"])
+        .arg(&file);
+    if declaration.format == Format::Script {
+        command.arg("--script").arg(&declaration.path);
+    } else {
+        command.args(["--no-emit-project", "--no-default-groups"]);
+    }
+
+    let is_frozen = env::var("UV_FROZEN").is_ok_and(|value| matches!(&*value, "1" | "true"));
+    command.arg(match declaration.lock {
+        Some(_) if is_frozen => "--frozen",
+        Some(_) => "--locked",
+        None => "--no-build",
+    });
+    if let Err(reason) = run(command).await? {
+        return Ok(Err(reason));
+    }
+
+    // `uv pip` would compare `requires-python` with this machine's Python instead of the worker's.
+    let text = fs::read_to_string(&file).map_err(|error| failure(&file, error))?;
+    let versions = value(&text, "requires-python").unwrap_or_default();
+    if matches(versions, python.version) != Some(true) {
+        return Ok(Err(format!(
+            "uv chose the libraries for Python {versions}; set `requires-python` in {} to include \
+             this version",
+            declaration.path.display()
+        )));
+    }
+
+    let text = text.replacen("\nrequires-python", "\n# requires-python", 1);
+    fs::write(&file, text).map_err(|error| failure(&file, error))?;
+    Ok(Ok(file))
+}
+
+/// A command of uv with the settings for `requirements`.
+fn uv(requirements: &Requirements) -> Command {
+    let program = env::var_os("UV").filter(|uv| !uv.is_empty());
+    let mut command = Command::new(program.unwrap_or_else(|| "uv".into()));
+    command.args(["--no-progress", "--color=never"]);
+
+    let is_project = |declaration: &Declaration| declaration.format == Format::Project;
+    if env::var_os("UV_PROJECT").is_none() || requirements.declarations.iter().any(is_project) {
+        command.arg("--project").arg(&requirements.settings_folder);
+    }
+    command
+}
+
+async fn run(mut command: Command) -> Result<Step<()>, Failure> {
     let output = command
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output()
-        .await
-        .map_err(|error| {
-            let remedy = "install it with `pip install uv`, or set `UV` to its path";
-            Failure::new(format!(
-                "the program's libraries need uv, but {uv:?} failed to start: {error}; {remedy}"
-            ))
-        })?;
-    if !output.status.success() {
-        let lines: Vec<String> = String::from_utf8_lossy(&output.stderr)
-            .lines()
-            .map(printable)
-            .collect();
-        return Ok(Outcome::Refused(format!(
-            "uv failed ({})\n{}",
-            output.status,
-            lines.join("\n")
-        )));
-    }
+        .await;
+    let output = output.map_err(|error| {
+        let uv = command.as_std().get_program();
+        let remedy = "install it with `pip install uv`, or set `UV` to its path";
+        Failure::new(format!(
+            "the program's libraries need uv, but {uv:?} failed to start: {error}; {remedy}"
+        ))
+    })?;
 
-    normalize(&target)
-        .map_err(|error| Failure::new(format!("failed to pack the libraries: {error}")))?;
-    Ok(Outcome::Installed(target))
+    let messages = String::from_utf8_lossy(&output.stderr);
+    let problem = if !output.status.success() {
+        format!("uv failed ({})", output.status)
+    } else if messages.contains("during settings discovery") {
+        // uv only warns, and then takes packages from the default index.
+        "uv ignored settings that it cannot read".into()
+    } else {
+        return Ok(Ok(()));
+    };
+
+    let lines = Vec::from_iter(messages.lines().map(printable));
+    Ok(Err(format!("{problem}\n{}", lines.join("\n"))))
 }
 
 fn normalize(target: &Path) -> io::Result<()> {
