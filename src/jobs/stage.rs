@@ -32,7 +32,10 @@ use crate::{
     base::{Cid, alongside, time},
     cluster::{
         TaskId,
-        model::{handlers, needs::NEEDS},
+        model::{
+            handlers::{self, HandlerInfo},
+            needs::NEEDS,
+        },
     },
     dag::read::DirEntry,
 };
@@ -146,10 +149,9 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
 
     let mut params = plan.params.clone();
     if plan.each {
-        handlers::run_for_each_file(
-            &mut params,
-            &Vec::from_iter(plan.with.keys().map(String::as_str)),
-        );
+        run_for_each_file(run, number, &mut params, &mut notes)
+            .boxed()
+            .await?;
     }
     if let Some(program) = &plan.program {
         run.send_program(&mut params, jobs.resolve(program).await?)
@@ -217,23 +219,50 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     Ok(Outcome { cid, failed, notes })
 }
 
+/// Sets the parameters for `--each`, in the newest form that all workers know.
+async fn run_for_each_file(
+    run: &Run<'_>,
+    number: usize,
+    params: &mut BTreeMap<String, String>,
+    notes: &mut Vec<String>,
+) -> Result<(), Error> {
+    let shared = Vec::from_iter(run.plans[number].with.keys().map(String::as_str));
+    let workers = responding_handlers(run, number).await?;
+
+    if !workers.is_empty() && workers.iter().all(|handler| handler.separates_stdout) {
+        handlers::run_with_separate_stdout(params, &shared);
+    } else {
+        handlers::run_for_each_file(params, &shared);
+        notes.push(
+            "members run an earlier release, which corrupts a result of `--each` if the program \
+             both prints and writes the result's file; upgrade them"
+                .into(),
+        );
+    }
+    Ok(())
+}
+
+/// Waits until a worker with the stage's handler responds. The list is empty if the leader's
+/// release cannot list handlers.
+async fn responding_handlers(run: &Run<'_>, number: usize) -> Result<Vec<HandlerInfo>, Error> {
+    let kind = &run.plans[number].kind;
+    loop {
+        match run.jobs.handlers(kind, run.author).await? {
+            Some(none) if none.is_empty() => tokio::time::sleep(VERSION_POLL_INTERVAL).await,
+            handlers => return Ok(handlers.unwrap_or_default()),
+        }
+        let waiting = format!("no member that runs tasks of kind `{kind}` is responding");
+        run.update(number, |progress| progress.waiting = Some(waiting));
+    }
+}
+
 /// Picks the handler version whose results are reused, and returns it with its number of slots.
-/// Waits until a worker with the handler responds.
 async fn version(
     run: &Run<'_>,
     number: usize,
     notes: &mut Vec<String>,
 ) -> Result<Option<(String, u32)>, Error> {
-    let kind = &run.plans[number].kind;
-    let handlers = loop {
-        match run.jobs.handlers(kind, run.author).await? {
-            Some(none) if none.is_empty() => tokio::time::sleep(VERSION_POLL_INTERVAL).await,
-            handlers => break handlers.unwrap_or_default(),
-        }
-        let waiting = format!("no member that runs tasks of kind `{kind}` is responding");
-        run.update(number, |progress| progress.waiting = Some(waiting));
-    };
-
+    let handlers = responding_handlers(run, number).await?;
     let version = handlers
         .iter()
         .find_map(|handler| Some((handler.version.clone()?, handler.slots)));

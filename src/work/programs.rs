@@ -12,7 +12,7 @@ use crate::{
     base::{PeerId, id_text, platform, spawn_blocking},
     cluster::model::{
         bundle::RUNS_BUNDLES,
-        handlers::{self, ANY_AUTHOR, EACH, SENT_KIND},
+        handlers::{self, ANY_AUTHOR, EACH, EACH_SEPARATE, SENT_KIND},
         needs::FEATURE,
     },
     config::{Config, ConfigError, HandlerTable, Settings, settings::Search},
@@ -207,7 +207,7 @@ impl Programs {
             .and_then(ProcessHandler::python);
 
         let features = authors
-            .chain([EACH.into(), RUNS_BUNDLES.into()])
+            .chain([EACH, EACH_SEPARATE, RUNS_BUNDLES].map(String::from))
             .chain(python.into_iter().flat_map(|python| python.features()));
         features
             .map(|name: String| format!("{FEATURE}{name}"))

@@ -62,3 +62,6 @@ run_help=$("$IPFS_KIT_RELEASED" job run --help 2>&1 || true)
 if [[ $run_help == *--program* && $run_help != *--requirements* ]]; then
   IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/libraries.py released
 fi
+if [ "$RELEASE" = cc6e131 ]; then
+  IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/libraries.py released_results
+fi

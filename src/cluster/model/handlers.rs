@@ -29,6 +29,9 @@ pub const BYTES: &str = "ipfs-kit.bytes";
 /// The need and the parameter of a task whose program runs once for each file. The value has the
 /// entries to skip, with `/` between them.
 pub const EACH: &str = "ipfs-kit.each";
+/// As the need [`EACH`], for a worker that keeps a run's standard output apart from the files that
+/// the run writes. Workers up to 0.2.0 wrote both into one file.
+pub(crate) const EACH_SEPARATE: &str = "ipfs-kit.each.2";
 /// The parameter with the input entries that all tasks of a stage share, separated by `/`. A worker
 /// may cache them.
 pub(crate) const SHARED: &str = "ipfs-kit.shared";
@@ -65,6 +68,8 @@ pub struct HandlerInfo {
     pub slots: u32,
     /// Whether all of the members know the parameter [`SHARED`].
     pub(crate) caches: bool,
+    /// Whether all of the members meet the need [`EACH_SEPARATE`].
+    pub(crate) separates_stdout: bool,
     /// Whether any of the members runs bundles.
     pub(crate) bundles: bool,
     /// The Pythons with which the members run bundles.
@@ -141,6 +146,13 @@ pub fn required_version(params: &Params) -> Option<&str> {
 /// Makes the program run once for each file of the input, except in the entries `shared`.
 pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
     add_need(params, EACH);
+    params.insert(EACH.into(), shared.join("/"));
+}
+
+/// As [`run_for_each_file`], but only on workers that meet [`EACH_SEPARATE`]. Needs count in the
+/// key of a cached result, so the results of other workers are not reused either.
+pub(crate) fn run_with_separate_stdout(params: &mut Params, shared: &[&str]) {
+    add_need(params, EACH_SEPARATE);
     params.insert(EACH.into(), shared.join("/"));
 }
 

@@ -180,6 +180,7 @@ async fn handler_versions(
                 known.deterministic &= handler.deterministic;
                 known.each |= handler.each;
                 known.caches &= handler.caches;
+                known.separates_stdout &= handler.separates_stdout;
                 known.bundles |= handler.bundles;
                 known.pythons.extend(handler.pythons);
             }

@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     fs::{self, File},
-    io::{self, Read},
+    io::{self, Read, Seek, Write},
     os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
@@ -17,6 +17,7 @@ use std::{
 
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
+use tempfile::TempPath;
 
 use super::{
     denial::OUTSIDE_SANDBOX,
@@ -68,24 +69,42 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
         return Ok(run(job, command(job, None).envs(&env).stdout(io::stderr())).into());
     };
 
+    let mut printed = Vec::new();
     for file in files(shared)? {
-        let name = match file.strip_prefix("input") {
-            Ok(name) if name != Path::new("") => name,
-            // The input is a single file.
-            _ => file.as_path(),
-        };
-
-        let end = run_on(job, &env, &file, &Path::new("output").join(name));
-        let end = end.unwrap_or_else(|error| End::NoFile(error.to_string()));
-        if end != End::Exited(0) {
-            return Ok(Report {
-                end,
-                file: Some(name.to_string_lossy().into_owned()),
-            });
+        let end = run_on(job, &env, &file, &mut printed);
+        if let Some(report) = failure(&file, end) {
+            return Ok(report);
         }
     }
 
+    // Printed results get their names last, so that no later run overwrites one unnoticed.
+    for (file, stdout) in printed {
+        if let Some(report) = failure(&file, name_result(&file, stdout)) {
+            return Ok(report);
+        }
+    }
     Ok(End::Exited(0).into())
+}
+
+/// The report on a step for an input file, unless the step succeeded.
+fn failure(file: &Path, end: io::Result<End>) -> Option<Report> {
+    let end = end.unwrap_or_else(|error| End::NoFile(error.to_string()));
+    (end != End::Exited(0)).then(|| Report {
+        end,
+        file: Some(name_of(file).to_string_lossy().into_owned()),
+    })
+}
+
+fn name_of(file: &Path) -> &Path {
+    match file.strip_prefix("input") {
+        Ok(name) if name != Path::new("") => name,
+        // The input is a single file.
+        _ => file,
+    }
+}
+
+fn result_of(file: &Path) -> PathBuf {
+    Path::new("output").join(name_of(file))
 }
 
 /// The files and links of the input, sorted.
@@ -103,23 +122,60 @@ fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Runs the program with `file` as its stdin and `result` as its stdout.
-fn run_on(job: &Job, env: &Environment, file: &Path, result: &Path) -> io::Result<End> {
+/// Runs the program with `file` as its stdin. Adds its stdout to `printed`, unless the program
+/// writes the result's file itself.
+fn run_on(
+    job: &Job,
+    env: &Environment,
+    file: &Path,
+    printed: &mut Vec<(PathBuf, TempPath)>,
+) -> io::Result<End> {
     // A job replaces links by their targets. Here one could lead to any file of the worker.
     if file.is_symlink() {
         return Err(io::Error::other("the input is a symbolic link"));
     }
 
-    if let Some(parent) = result.parent() {
-        fs::create_dir_all(parent)?;
+    let result = result_of(file);
+    if result.symlink_metadata().is_ok() {
+        return Ok(End::ResultTaken);
     }
-    Ok(run(
+
+    // Stdout is a file because programs seek in it. It is beside the result because the first
+    // version of Landlock forbids moves between folders.
+    let parent = result.parent().expect("a result is below `output`");
+    fs::create_dir_all(parent)?;
+    let mut stdout = tempfile::NamedTempFile::with_prefix_in(".ipfs-kit-stdout-", parent)?;
+    let end = run(
         job,
         command(job, Some(file))
             .envs(env)
             .stdin(File::open(file)?)
-            .stdout(File::create(result)?),
-    ))
+            .stdout(stdout.as_file().try_clone()?),
+    );
+
+    if result.symlink_metadata().is_err() {
+        printed.push((file.into(), stdout.into_temp_path()));
+    } else if end == End::Exited(0) && stdout.as_file().metadata()?.len() > 0 {
+        writeln!(
+            io::stderr(),
+            "ipfs-kit: the program wrote {}, so its standard output is only logged:",
+            result.display()
+        )?;
+        stdout.rewind()?;
+        io::copy(&mut stdout, &mut io::stderr())?;
+    }
+    Ok(end)
+}
+
+/// Makes `stdout` the result of an input file.
+fn name_result(file: &Path, stdout: TempPath) -> io::Result<End> {
+    let result = result_of(file);
+    if result.symlink_metadata().is_ok() {
+        return Ok(End::ResultTaken);
+    }
+
+    stdout.persist(result)?;
+    Ok(End::Exited(0))
 }
 
 fn run(job: &Job, command: &mut Command) -> End {

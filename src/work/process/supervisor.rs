@@ -110,6 +110,8 @@ pub enum End {
     NotStarted(String),
     /// The files of a run cannot be opened.
     NoFile(String),
+    /// The run for another file has written to the path of this file's result.
+    ResultTaken,
 }
 
 /// The supervisor's report on an attempt.

@@ -128,6 +128,13 @@ impl ProcessHandler {
                 false,
                 format!("{program} failed to open its input or output: {reason}"),
             ),
+            End::ResultTaken => failed(
+                false,
+                format!(
+                    "{program} has two results: the run for another file also wrote that name into \
+                     `output`; give further outputs names that no input has"
+                ),
+            ),
             End::Processes => failed(
                 false,
                 format!(

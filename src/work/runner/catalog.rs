@@ -102,6 +102,7 @@ impl TaskRunner {
                 .unwrap_or(u32::MAX)
                 .min(self.capacity),
             caches: true,
+            separates_stdout: true,
             bundles: kind == SENT_KIND,
             pythons: program
                 .iter()

@@ -109,10 +109,7 @@ fn neither_links_nor_settings_open_the_sandbox() {
     }
 
     let each = json!({"kind": "link", "input": site.add("data"), "params": {"ipfs-kit.each": ""}});
-    assert_fails(
-        &site.run(each),
-        "on b failed to open its input or output: Permission denied",
-    );
+    assert_fails(&site.run(each), "on b has two results");
     assert_eq!(fs::read_to_string(site.path("victim")).unwrap(), "text");
 
     assert_fails(

@@ -116,6 +116,32 @@ fn a_program_runs_once_for_each_file() {
 }
 
 #[test]
+fn standard_output_never_mixes_with_the_files_that_a_run_writes() {
+    // Each input file is the script of its run.
+    let site = Site::master(&plain(2), r#". "./$1""#);
+    let run = |a: &str, b: &str| {
+        site.write("data/a", a);
+        site.write("data/b", b);
+        let input = site.add("data");
+        let order = json!({"kind": "script", "input": input, "params": {"ipfs-kit.each": ""}});
+        site.ended(&site.submit(order))
+    };
+
+    let task = run("echo the-whole-result >output/a; echo done", "echo printed");
+    assert_eq!(
+        ["a", "b"].map(|file| site.result(&task, file)),
+        ["the-whole-result\n", "printed\n"]
+    );
+    let log = site
+        .daemon
+        .text(&["task", "logs", task["id"].as_str().unwrap()]);
+    assert!(log.contains("only logged:\ndone\n"), "{log}");
+
+    assert_fails(&run("echo a >output/b", "echo b"), "on b has two results");
+    assert_fails(&run("echo a", "echo b >output/a"), "on a has two results");
+}
+
+#[test]
 fn an_edit_of_any_part_of_a_workers_program_is_a_new_version_at_once() {
     let master = Site::master(&json!({"parallel": 1}), "");
     let table = json!({
