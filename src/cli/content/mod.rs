@@ -14,7 +14,7 @@ pub mod meta;
 pub mod mount;
 pub mod pin;
 mod pin_remote;
-mod pull;
+pub mod pull;
 pub mod refs;
 pub mod registry;
 pub mod resolve;

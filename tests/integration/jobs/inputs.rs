@@ -200,7 +200,8 @@ fn old_outputs_are_named_or_deleted() {
     assert!(daemon.fails(&run).contains("new conflicts with a result"));
 
     world.write("out/.git/HEAD", "kept");
-    symlink("../in", world.path("out/link")).unwrap();
+    assert!(daemon.fails(&delete).contains("move new away"));
+    fs::remove_dir_all(world.path("out/new")).unwrap();
     daemon.ok(&delete);
     assert_eq!(
         text_at(&daemon.json(&["add", "-r", &world.path("out")]), "cid"),
@@ -229,7 +230,7 @@ fn results_never_replace_inputs() {
     for (out, more, error) in [
         ("work/in", &[][..], "would mix with the input"),
         ("alias/new/small", &[], "would mix with the input"),
-        ("work", &["--delete"], "would delete the input"),
+        ("work", &["--delete"], "delete the input"),
         ("work", &[], "would change an input"),
     ] {
         let message = daemon.fails(&[&run[..], &[world.path(out).as_str()], more].concat());
@@ -270,11 +271,20 @@ fn a_job_pins_only_its_result_and_names_that_pin() {
 fn deleting_spares_repos_and_job_files_and_needs_results() {
     let world = World::new();
     world.files("in", 1);
-    world.write("out/old", "kept");
+    world.write("earlier/old", "kept");
     let daemon = world.start("alone", Start::default());
     let neighbour = Daemon::start(world.path("out/repo").as_ref(), &Start::default());
     let input = world.path("in");
     let out = world.path("out");
+    daemon.ok(&[
+        "job",
+        "run",
+        "copy",
+        "--over",
+        &world.path("earlier"),
+        "-o",
+        &out,
+    ]);
 
     assert!(
         daemon
@@ -302,7 +312,7 @@ fn deleting_spares_repos_and_job_files_and_needs_results() {
     assert!(
         daemon
             .fails(&["job", "run", "--file", &job_file, "-o", &out, "--delete"])
-            .contains("would delete")
+            .contains("delete the input")
     );
     assert_eq!(world.read("out/old"), "kept");
 

@@ -9,6 +9,7 @@ mod detached;
 mod files;
 mod inputs;
 mod joint;
+mod output;
 mod pubsub;
 mod recovery;
 mod retention;

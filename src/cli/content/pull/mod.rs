@@ -8,7 +8,7 @@ mod files;
 mod folder;
 mod listing;
 mod plan;
-mod record;
+pub mod record;
 mod update;
 
 use std::{

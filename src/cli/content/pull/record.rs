@@ -1,5 +1,5 @@
 //! The record of what pulls have written into a folder. It is stored in the user's cache, so that
-//! the folder contains only the version's files.
+//! the folder contains only the version's files. Jobs keep records of their results in the same form.
 
 use std::{
     collections::BTreeMap,
@@ -29,6 +29,8 @@ use crate::{
 /// Maximum number of files, links and folders in a version that can be updated: all are held in
 /// memory.
 pub const MAX_ITEMS: usize = 2_000_000;
+/// The cache folder with the records of pulls.
+const PULLS: &str = "pulls";
 /// The coarsest resolution of the kernel's clock for file timestamps.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
 /// The timestamp resolution of file systems that store whole seconds.
@@ -122,8 +124,14 @@ impl Stamp {
 impl Record {
     /// An empty record of an existing folder.
     pub fn new(folder: &Path) -> Result<Record, Failure> {
-        let cache = cache_folder("pulls").ok_or_else(|| {
-            Failure::new("failed to locate the record of pulls: set HOME or XDG_CACHE_HOME")
+        Record::empty(PULLS, folder)
+    }
+
+    fn empty(kind: &str, folder: &Path) -> Result<Record, Failure> {
+        let cache = cache_folder(kind).ok_or_else(|| {
+            Failure::new(format!(
+                "failed to locate the record of {kind}: set HOME or XDG_CACHE_HOME"
+            ))
         })?;
 
         let folder = folder
@@ -141,7 +149,12 @@ impl Record {
     /// Loads the folder's record. A damaged record counts as empty, so an update then replaces and
     /// removes nothing.
     pub fn load(folder: &Path) -> Result<Record, Failure> {
-        let mut record = Record::new(folder)?;
+        Record::load_from(PULLS, folder)
+    }
+
+    /// As [`Record::load`], from the cache folder named `kind`.
+    pub fn load_from(kind: &str, folder: &Path) -> Result<Record, Failure> {
+        let mut record = Record::empty(kind, folder)?;
         let mut reader = match File::open(&record.file) {
             Ok(file) => BufReader::new(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(record),
@@ -159,7 +172,7 @@ impl Record {
         self.write().map_err(|error| {
             failure(
                 self.records_folder(),
-                format!("failed to record the pull: {error}; set XDG_CACHE_HOME to another folder"),
+                format!("failed to save the record: {error}; set XDG_CACHE_HOME to another folder"),
             )
         })
     }
