@@ -168,7 +168,7 @@ impl Jobs {
         token: Option<String>,
     ) -> Result<JobStatus, Error> {
         job.expand_programs()?;
-        job.check()?;
+        job.check().await?;
         self.cluster()?.check_member()?;
 
         // Blocks that this node fetches for the job belong to the cluster, and must be reclaimable

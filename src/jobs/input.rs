@@ -1,6 +1,6 @@
 //! Reads the entries of a stage's folder or list, and stores the inputs of its tasks.
 
-use std::{ffi::OsStr, ops::Range, os::unix::ffi::OsStrExt};
+use std::ops::Range;
 
 use futures::{FutureExt, StreamExt, stream};
 
@@ -46,13 +46,8 @@ impl Input {
         let (_, is_folder) = jobs.link("", over).await?;
 
         let input = if is_folder && needs_files {
-            let mut files = links::files(jobs, over, notes).boxed().await?;
-            files.retain(|file| {
-                plan.glob
-                    .iter()
-                    .all(|glob| glob.is_match(OsStr::from_bytes(&file.name)))
-            });
-            Input::Entries(files)
+            let files = links::files(jobs, over, notes).boxed().await?;
+            Input::Entries(plan.select(files).await)
         } else if is_folder {
             Input::Entries(entries(run, over, plan, notes).boxed().await?)
         } else if needs_files {

@@ -20,6 +20,7 @@ mod lease;
 mod links;
 mod locality;
 mod logs;
+mod planning;
 mod quota;
 mod remote;
 mod results;

@@ -16,7 +16,7 @@ use super::{
     stage::{self, Outcome},
 };
 use crate::{
-    base::{Cid, PeerId, Role, alongside, heavy, retry::is_transient},
+    base::{Cid, PeerId, Role, alongside, retry::is_transient},
     cluster::{
         Cluster, ClusterError,
         catalog::{Entry, USER},
@@ -33,8 +33,6 @@ const UNPINNED_NOTE: &str =
     "the results are kept for an hour and not pinned, because the token lacks the scope `write`";
 /// The maximum number of runs for a stage whose task results are lost before they are copied.
 const MAX_STAGE_RUNS: usize = 3;
-/// The cost of planning a byte of a job, relative to decoding it. Compiling globs is slow.
-const PLANNING_COST_FACTOR: usize = 64;
 
 /// A running job.
 pub struct Run<'a> {
@@ -67,7 +65,7 @@ impl Jobs {
         progress: &watch::Sender<Vec<JobStage>>,
     ) -> Result<JobOutput, Error> {
         job.expand_programs()?;
-        job.check()?;
+        job.check().await?;
 
         let sends_program = job.kinds()?.iter().any(|kind| kind == SENT_KIND);
         let runs_alone = sends_program && self.runs_programs_alone().await;
@@ -217,8 +215,7 @@ impl Jobs {
 
     /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.
     pub(super) async fn plan(&self, job: &Job, author: PeerId) -> Result<Vec<Plan>, Error> {
-        heavy::step(super::to_json(job).len() * PLANNING_COST_FACTOR).await;
-        let mut plans = job.plan()?;
+        let mut plans = job.plan().await?;
 
         for plan in &mut plans {
             let handlers = self.handlers(&plan.kind, author).await?.unwrap_or_default();

@@ -1,7 +1,11 @@
 //! Sans-IO: the description of a job in requests and job files, and the validated plan derived from
 //! it.
 
-use std::{collections::BTreeMap, num::NonZeroUsize, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroUsize,
+    time::Duration,
+};
 
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use schemars::JsonSchema;
@@ -204,6 +208,8 @@ pub(super) struct Plan {
     pub params: BTreeMap<String, String>,
     pub chunk: Option<NonZeroUsize>,
     pub glob: Option<GlobSet>,
+    /// The total length of the patterns in `glob`.
+    pub glob_bytes: usize,
     pub each: bool,
     pub reduce: bool,
     pub reuse: Option<bool>,
@@ -242,7 +248,7 @@ impl Job {
     /// The fields that refer to content outside the job, so that the caller can resolve them in
     /// place.
     pub(crate) fn inputs(&mut self) -> Vec<&mut String> {
-        let stage_names: Vec<String> = self
+        let stage_names: BTreeSet<String> = self
             .stages
             .iter()
             .map(StageSpec::name)
@@ -261,10 +267,7 @@ impl Job {
 
         for stage in &mut self.stages {
             let sources = stage.with.values_mut().chain(&mut stage.over);
-            inputs.extend(
-                sources
-                    .filter(|source| !stage_names.iter().any(|name| name == split_root(source).0)),
-            );
+            inputs.extend(sources.filter(|source| !stage_names.contains(split_root(source).0)));
             inputs.extend(&mut stage.program);
         }
         inputs
@@ -307,13 +310,8 @@ impl Job {
         Ok(stages.iter().map(|stage| stage.kind().to_owned()).collect())
     }
 
-    /// Validates the job as far as is possible without a node.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        self.draft()?;
-        self.plan().map(drop)
-    }
-
-    pub(super) fn plan(&self) -> Result<Vec<Plan>, Error> {
+    /// The work of [`Job::plan`], which can take seconds.
+    pub(super) fn plan_blocking(&self) -> Result<Vec<Plan>, Error> {
         let stages = self.all_stages().map_err(Error::Invalid)?;
         let named = |index: usize, reason| {
             if self.stages.is_empty() {
@@ -479,6 +477,7 @@ impl Job {
             params,
             chunk: stage.chunk.or(self.chunk),
             glob,
+            glob_bytes: stage.glob.iter().map(String::len).sum(),
             each: stage.each,
             reduce: stage.reduce,
             reuse: stage.reuse.or(self.reuse).or(self.refresh.then_some(true)),

@@ -8,15 +8,20 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 
 use super::{FoundNode, Reply, headers::Head};
-use crate::gateway::{
-    error::{GatewayError, Result},
-    read::{NodeKind, file_bytes},
-    redirects::{self, MAX_BYTES},
-    request::decode_segments,
+use crate::{
+    base::heavy,
+    gateway::{
+        error::{GatewayError, Result},
+        read::{NodeKind, file_bytes},
+        redirects::{self, MAX_BYTES},
+        request::decode_segments,
+    },
 };
 
 const INDEX: &[u8] = b"index.html";
 const REDIRECTS: &[u8] = b"_redirects";
+/// The cost of applying a byte of plain rules, relative to decoding it.
+const RULE_COST_FACTOR: usize = 8;
 
 impl Reply<'_> {
     /// Responds with a folder's `index.html`, or else with its listing.
@@ -56,6 +61,9 @@ impl Reply<'_> {
             text.extend_from_slice(&piece);
         }
 
+        // The placeholders of a rule are compared with each other, and with its target.
+        let placeholders = text.iter().filter(|byte| b":%".contains(byte)).count();
+        heavy::step(text.len() * (RULE_COST_FACTOR + placeholders)).await;
         let matched = redirects::parse(&text)?.iter().find_map(|rule| {
             let target = rule.target(&self.path.segments, self.path.has_trailing_slash)?;
             Some((rule.status, target))

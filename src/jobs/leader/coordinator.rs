@@ -135,7 +135,7 @@ impl Coordinator<'_> {
             self.replicate_inputs(&inputs, author).boxed().await?;
         }
 
-        let mut plans = job.plan()?;
+        let mut plans = job.plan().await?;
         for (plan, reuse) in plans.iter_mut().zip(reuse) {
             plan.reuse = reuse;
         }

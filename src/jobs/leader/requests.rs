@@ -208,7 +208,7 @@ impl Leader {
                     .into(),
             ));
         }
-        if to_json(job).len() > MAX_ROW_BYTES || job.plan()?.len() > MAX_STAGES {
+        if to_json(job).len() > MAX_ROW_BYTES || job.plan().await?.len() > MAX_STAGES {
             return Err(too_large());
         }
 

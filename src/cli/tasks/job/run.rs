@@ -147,7 +147,7 @@ struct RunOutput {
 
 impl RunArgs {
     /// Builds and validates the job. Flags take precedence over the job file.
-    fn job(self) -> Result<Job, Failure> {
+    async fn job(self) -> Result<Job, Failure> {
         let mut names = std::collections::BTreeSet::new();
         if let Some((name, _)) = self.with.iter().find(|(name, _)| !names.insert(name)) {
             return Err(Failure::new(format!(
@@ -190,7 +190,11 @@ impl RunArgs {
             is_unpinned: false,
         };
 
-        match (job.expand_programs().and_then(|()| job.check()), self.file) {
+        let checked = match job.expand_programs() {
+            Ok(()) => job.check().await,
+            error => error,
+        };
+        match (checked, self.file) {
             (Err(error), Some(file)) => Err(Failure::new(format!("{}: {error}", file.display()))),
             (checked, _) => Ok(checked.map(|()| job)?),
         }
@@ -220,7 +224,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         program_options.requirements.clone(),
         context.settings()?.file.clone(),
     ];
-    let mut job = args.job()?;
+    let mut job = args.job().await?;
 
     let mut local = files::survey(&mut job, hidden).await?;
     local.all.extend(
