@@ -2,7 +2,7 @@
 //! [`Watched`].
 //!
 //! The routes come from the daemon's OpenAPI document, so a new one needs no line here. The caps
-//! are in the daemon's processor time, which the load of the machine does not change. `--nocapture`
+//! are in the daemon's processor time, and scaled by the machine's speed. `--nocapture`
 //! prints what the costlier requests took.
 #![cfg(target_os = "linux")]
 

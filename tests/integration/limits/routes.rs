@@ -4,12 +4,15 @@
 //! No value names a host, and routes without such input are not called, so the daemon dials
 //! nothing.
 
+use std::fs;
+
 use serde_json::{Value, json};
 
 use super::{
     EMPTY_DIR, URL_BYTES, base58,
     watched::{Leave, Request, Watched},
 };
+use crate::common::text_at;
 
 /// The size of an upload, which has no limit.
 const UPLOAD_BYTES: usize = 4 << 20;
@@ -291,9 +294,42 @@ fn costly_options_leave_the_daemon_responsive() {
         ),
         Request::api("POST", "/api/v0/multibase/decode").file(base58(32_768)),
         Request::api("POST", "/api/v2/jobs").body("application/json", job.to_string()),
+        Request::api("POST", "/api/v2/jobs/submit").body("application/json", job.to_string()),
     ] {
         daemon.call(&request);
     }
+    daemon.finish();
+}
+
+#[test]
+fn matching_costly_patterns_leaves_the_daemon_responsive() {
+    let daemon = Watched::start();
+    let folder = tempfile::tempdir().unwrap();
+    for number in 0..40_u64 {
+        // Irregular names keep the matcher from caching its states.
+        let bits = format!("{:064b}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        fs::write(folder.path().join(bits), "").unwrap();
+    }
+    let rules = format!("/:a /{}", ":a".repeat(3000));
+    fs::write(folder.path().join("_redirects"), rules).unwrap();
+    let added = daemon.daemon.json(&[
+        "add",
+        "-r",
+        "--cid-version=1",
+        folder.path().to_str().unwrap(),
+    ]);
+    let root = text_at(&added, "cid");
+
+    let costly = (0..300).map(|number| format!("*1{}[x{number}][yz]", "?".repeat(20)));
+    let globs = Vec::from_iter(costly.chain(["_redirects".into()]));
+    let job = json!({"kind": "hash", "over": root, "glob": globs});
+    let request = Request::api("POST", "/api/v2/jobs").body("application/json", job.to_string());
+    let reply = daemon.call(&request);
+    assert!(reply.text.contains(r#""entries":1,"#), "{}", reply.text);
+
+    let host = format!("{root}.ipfs.localhost");
+    let reply = daemon.call(&Request::gateway("GET", "/missing").header("X-Forwarded-Host", &host));
+    assert_eq!(reply.status, 301, "{}", reply.text);
     daemon.finish();
 }
 

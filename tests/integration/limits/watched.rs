@@ -1,22 +1,29 @@
 //! A daemon whose processor time, memory and `/health` are watched during each request.
+//!
+//! All seconds are processor time, scaled to a machine of a fixed speed by [`SPEED`].
 // Another process sends no event when it becomes idle, so this file polls.
 #![allow(clippy::disallowed_methods)]
 
 use std::{
     cell::RefCell,
     fs,
+    hint::black_box,
     io::{self, Read, Write},
     net::{Shutdown, TcpStream, UdpSocket},
-    sync::mpsc,
+    sync::{LazyLock, mpsc},
     thread,
     time::{Duration, Instant},
 };
+
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::common::{Daemon, FORM, Start, form, host_and_port};
 
 /// The cap on the processor time of a whole request, in a development build.
 const MAX_REQUEST_SECONDS: f64 = 60.0;
-/// The cap on the processor time that passes while `/health` waits for its answer.
+/// The cap on the work of the runtime's thread while `/health` waits for its answer.
+const MAX_BLOCKED_SECONDS: f64 = 0.4;
+/// The same for all threads together, because the runtime's thread may wait for another's lock.
 const MAX_SILENT_SECONDS: f64 = 2.0;
 /// The cap on the processor time that a request uses after its client has left.
 const MAX_ABANDONED_SECONDS: f64 = 5.0;
@@ -30,6 +37,30 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_SAMPLES: usize = 4;
 /// How much of a reply is kept.
 const KEPT_BYTES: u64 = 4 << 20;
+
+/// The speed of this machine, relative to the one for which the caps are stated. The work is
+/// precompiled code of the standard library, so it is the same in every build profile.
+static SPEED: LazyLock<f64> = LazyLock::new(|| {
+    const REFERENCE: Duration = Duration::from_millis(100);
+
+    let thread_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let text = "äφя".repeat(1000);
+    let began = thread_time();
+    for _ in 0..2000 {
+        black_box(black_box(&text).to_uppercase());
+    }
+
+    let speed = REFERENCE.div_duration_f64(thread_time() - began);
+    println!("this machine's speed is {speed:.2}");
+    speed
+});
+
+/// The daemon's work while `/health` waited for its answer, in seconds.
+#[derive(Clone, Copy, Default)]
+struct Silence {
+    runtime_thread: f64,
+    all_threads: f64,
+}
 
 pub struct Request {
     is_for_gateway: bool,
@@ -175,6 +206,21 @@ impl Watched {
 
     /// Returns the reply, or `None` if the client has left before its end.
     pub fn send(&self, request: &Request, leave: Leave) -> Option<Reply> {
+        let (reply, blocked) = self.measure(request, leave);
+
+        // On a busy machine, the short turns of a stream sometimes add up before the runtime polls
+        // its sockets. Work that blocks does so every time.
+        let blocks_again = |_| self.measure(request, leave).1 > MAX_BLOCKED_SECONDS;
+        if blocked > MAX_BLOCKED_SECONDS && (0..3).all(blocks_again) {
+            let fault = format!("{blocked:.2} s blocked: {}", request.summary());
+            self.faults.borrow_mut().push(fault);
+        }
+        reply
+    }
+
+    /// Sends the request once. Returns the reply and the longest time that the runtime's thread was
+    /// blocked, and checks the other caps.
+    fn measure(&self, request: &Request, leave: Leave) -> (Option<Reply>, f64) {
         let what = request.summary();
         let address = if request.is_for_gateway {
             &self.gateway
@@ -185,7 +231,7 @@ impl Watched {
         let began = self.cpu_seconds();
 
         let (sender, replies) = mpsc::channel();
-        let (reply, silent) = thread::scope(|scope| {
+        let (reply, silence) = thread::scope(|scope| {
             scope.spawn(move || sender.send(request.exchange(stream)));
             let _leaving = Leaving(stream);
             self.watch(&what, &replies, leave)
@@ -200,8 +246,11 @@ impl Watched {
 
         let seconds = left - began;
         let memory = self.take_peak_memory_mib();
+        let blocked = silence.runtime_thread;
+        let silent = silence.all_threads;
         let report = format!(
-            "{seconds:.2} s, {silent:.2} s silent, {abandoned:.2} s abandoned, {memory} MiB: {what}"
+            "{seconds:.2} s, {blocked:.2} s blocked, {silent:.2} s silent, {abandoned:.2} s \
+             abandoned, {memory} MiB: {what}"
         );
         if seconds + abandoned > 0.1 {
             println!("{report}");
@@ -212,7 +261,7 @@ impl Watched {
         {
             self.faults.borrow_mut().push(report);
         }
-        reply
+        (reply, blocked)
     }
 
     /// Fails if a request has exceeded a cap.
@@ -232,11 +281,11 @@ impl Watched {
         what: &str,
         replies: &mpsc::Receiver<Option<Reply>>,
         leave: Leave,
-    ) -> (Option<Reply>, f64) {
+    ) -> (Option<Reply>, Silence) {
         let deadline = Instant::now() + HANG_TIMEOUT;
         let began = self.cpu_seconds();
         let mut probed = 0.0;
-        let mut silent = 0.0;
+        let mut silent = Silence::default();
         let mut idle_samples = 0;
 
         loop {
@@ -267,14 +316,17 @@ impl Watched {
 
             if seconds > probed + 0.05 {
                 probed = seconds;
-                silent = self.probe_health(what).max(silent);
+                let probe = self.probe_health(what);
+                silent.runtime_thread = silent.runtime_thread.max(probe.runtime_thread);
+                silent.all_threads = silent.all_threads.max(probe.all_threads);
             }
         }
     }
 
-    /// The processor time that passes until `/health` answers.
-    fn probe_health(&self, what: &str) -> f64 {
-        let began = self.cpu_seconds();
+    /// Waits for `/health`. Only work between the request and a read that finds no answer counts, so
+    /// a busy machine that delays this thread adds nothing.
+    fn probe_health(&self, what: &str) -> Silence {
+        let runtime_stat = self.runtime_thread_stat();
         let deadline = Instant::now() + HANG_TIMEOUT;
         let mut stream = TcpStream::connect(&self.api).unwrap();
         stream.set_read_timeout(Some(SAMPLE_INTERVAL)).unwrap();
@@ -282,17 +334,38 @@ impl Watched {
             .write_all(b"GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
             .unwrap();
 
+        let began = self.cpu_seconds();
+        let runtime_began = self.seconds_in(&runtime_stat);
+        let mut silence = Silence::default();
         let mut reply = Vec::new();
-        while stream.read_to_end(&mut reply).is_err() {
-            let is_frozen =
-                self.cpu_seconds() - began > 3.0 * MAX_SILENT_SECONDS || Instant::now() > deadline;
+        loop {
+            let so_far = Silence {
+                runtime_thread: self.seconds_in(&runtime_stat) - runtime_began,
+                all_threads: self.cpu_seconds() - began,
+            };
+            if stream.read_to_end(&mut reply).is_ok() {
+                break;
+            }
+
+            silence = so_far;
+            let is_frozen = silence.all_threads > MAX_REQUEST_SECONDS || Instant::now() > deadline;
             assert!(!is_frozen, "/health is silent during {what}");
         }
         assert!(
             reply.starts_with(b"HTTP/1.1 200"),
             "/health fails during {what}"
         );
-        self.cpu_seconds() - began
+        silence
+    }
+
+    /// The `stat` file of the runtime's only worker. Blocking threads have the same name, but are
+    /// started, and so listed, after it.
+    fn runtime_thread_stat(&self) -> String {
+        let mut threads = fs::read_dir(self.proc_path("task")).unwrap().flatten();
+        let worker = threads.find(|thread| {
+            fs::read(thread.path().join("comm")).is_ok_and(|name| name.starts_with(b"tokio"))
+        });
+        format!("task/{}/stat", worker.unwrap().file_name().display())
     }
 
     fn proc_path(&self, name: &str) -> String {
@@ -300,7 +373,11 @@ impl Watched {
     }
 
     fn cpu_seconds(&self) -> f64 {
-        let stat = fs::read_to_string(self.proc_path("stat")).unwrap();
+        self.seconds_in("stat")
+    }
+
+    fn seconds_in(&self, stat_file: &str) -> f64 {
+        let stat = fs::read_to_string(self.proc_path(stat_file)).unwrap();
         let user_and_system = stat
             .rsplit_once(") ")
             .unwrap()
@@ -311,7 +388,7 @@ impl Watched {
         let ticks: f64 = user_and_system
             .map(|ticks| ticks.parse::<f64>().unwrap())
             .sum();
-        ticks / rustix::param::clock_ticks_per_second() as f64
+        *SPEED * ticks / rustix::param::clock_ticks_per_second() as f64
     }
 
     /// Whether a thread runs, or waits for a core or the disk.
