@@ -34,6 +34,7 @@ pub(crate) mod retry;
 pub mod role;
 #[doc(hidden)]
 pub mod tasks;
+pub(crate) mod text_file;
 #[doc(hidden)]
 pub mod time;
 pub(crate) mod units;

@@ -1,19 +1,20 @@
 //! Reads the network's options from the settings.
 
-use std::{fs::File, io::Read};
+use std::fs::File;
 
 use super::{Config, ConfigError, Settings, address, value::Value};
-use crate::net::{Connectivity, RateLimits, WebSocketCertificate};
+use crate::{
+    base::text_file,
+    net::{Connectivity, RateLimits, WebSocketCertificate},
+};
 
 /// Maximum number of bytes read from a certificate or key file.
 const MAX_PEM_BYTES: u64 = 1 << 20;
 
 fn read_pem(path: &str) -> Result<Vec<u8>, String> {
-    let mut pem = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(MAX_PEM_BYTES).read_to_end(&mut pem))
-        .map_err(|e| format!("failed to read {path}: {e}"))?;
-    Ok(pem)
+        .and_then(|file| text_file::read_bytes(file, MAX_PEM_BYTES))
+        .map_err(|e| format!("failed to read {path}: {e}"))
 }
 
 impl Settings {

@@ -7,6 +7,7 @@ use super::{
     header::{self, DEFAULT_STATUS, STATUS_HINT},
     rules::{Action, Rule, Rules},
 };
+use crate::base::text_file;
 
 /// The specification's size limits for the header and for a line.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
@@ -26,30 +27,24 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn read(file: impl Read) -> io::Result<List> {
-        let mut file = file.take(MAX_FILE_BYTES);
+        let mut file = text_file::decoder(file).take(MAX_FILE_BYTES);
         let mut start = Vec::new();
         file.by_ref()
             .take(MAX_HEADER_BYTES)
             .read_to_end(&mut start)?;
 
-        // NUL bytes at the start are typical of UTF-16.
+        // NUL bytes at the start are typical of UTF-16 without a byte order mark.
         if start.iter().take(8).any(|byte| *byte == 0) {
             return Err(io::Error::other(
                 "the file is not UTF-8 text; save it as UTF-8",
             ));
         }
-        if start.trim_ascii_end().contains(&b'\r') && !start.contains(&b'\n') {
-            return Err(io::Error::other(
-                "CR line endings are not supported; save the file with LF or CRLF",
-            ));
-        }
 
-        let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
-        let (header_lines, status) = read_header(start)?;
+        let (header_lines, status) = read_header(&start)?;
 
         let mut list = List::default();
         let mut line = Vec::new();
-        let mut lines = BufReader::new(start.chain(&mut file));
+        let mut lines = BufReader::new(start.as_slice().chain(&mut file));
         for number in 1.. {
             line.clear();
             match lines
@@ -129,7 +124,9 @@ fn read_header(start: &[u8]) -> io::Result<(usize, u16)> {
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
     let query = super::rules::Query::new(super::Root::Domain("a.example"), "b");
-    if let Ok(list) = List::read(data.chain(&b"\n!/ipns/a.example/b\n"[..])) {
+    // The added rule is in UTF-8, so the list must not begin with the mark of UTF-16.
+    let text = text_file::decoder(data);
+    if let Ok(list) = List::read(b"\n".chain(text).chain(&b"\n!/ipns/a.example/b\n"[..])) {
         assert_eq!(
             list.rules.last_match(&query).map(|rule| rule.action),
             Some(Action::Allow)

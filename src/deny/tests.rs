@@ -174,8 +174,7 @@ async fn faulty_lines_are_reported_and_faulty_files_refused() {
         (&b"version: 2\n---\n"[..], "only 1"),
         (b"name: [\n---\n", "header"),
         (b"/ipns/a.example\n---\n", "`name: value`"),
-        (b"\xff\xfe/\0i\0", "UTF-8"),
-        (b"# a\r/ipns/a.example\r", "CR"),
+        (b"/\0i\0", "UTF-8"),
         (&vec![b'#'; 3 << 20], "line 1 exceeds 2 MiB"),
     ] {
         let reason = list(text).await.err().expect(why).reason;

@@ -5,7 +5,7 @@ use std::{collections::HashSet, fs, io, path::Path};
 
 use super::{Node, NodeError};
 use crate::{
-    base::{Multiaddr, id_text, spawn_blocking},
+    base::{Multiaddr, id_text, spawn_blocking, text_file},
     config::ConfigError,
     net::{Connectivity, PUBLIC_BOOTSTRAP, SwarmKey},
     store::write_atomic,
@@ -71,12 +71,8 @@ fn read_optional(file: &Path) -> Result<Option<String>, NodeError> {
             reason,
         })
     };
-    match fs::read_to_string(file) {
-        Ok(text) if text.len() > MAX_BYTES => {
-            Err(failed(format!("the file has more than {MAX_BYTES} bytes")))
-        }
-        // Some editors begin a file with a byte order mark.
-        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').into())),
+    match fs::File::open(file).and_then(|file| text_file::read(file, MAX_BYTES as u64)) {
+        Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed(error.to_string())),
     }

@@ -3,7 +3,6 @@
 
 use std::{
     fs::File,
-    io::Read,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -18,11 +17,11 @@ use super::{
     key_file::{self, DEFAULT_PROFILE, KEY_ID, SECRET},
     key_service::KeyService,
 };
-use crate::base::spawn_blocking;
+use crate::base::{spawn_blocking, text_file};
 
 const PROFILE: &str = "AWS_PROFILE";
 const SHARED_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
-const MAX_FILE_BYTES: usize = 64 << 10;
+const MAX_FILE_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -150,18 +149,7 @@ fn aws_path(name: &str, file: &str) -> Option<PathBuf> {
 }
 
 fn read_text(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path)
-        .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
-    read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    if bytes.len() > MAX_FILE_BYTES {
-        return Err(format!(
-            "{} is larger than {} KiB",
-            path.display(),
-            MAX_FILE_BYTES >> 10
-        ));
-    }
-
-    // A byte order mark selects the encoding.
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+    File::open(path)
+        .and_then(|file| text_file::read_lossy(file, MAX_FILE_BYTES))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))
 }

@@ -1,28 +1,19 @@
 //! Reads certificates and private keys from PEM files.
 
-use std::{fs::File, io::Read, path::Path};
+use std::{fs::File, path::Path};
 
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 
 use super::WebError;
+use crate::base::text_file;
 
 /// The size limit of a PEM file. A bundle of all public roots takes 220 KiB.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// Reads a file, without its byte order mark.
 fn read(path: &Path) -> Result<Vec<u8>, WebError> {
-    let mut text = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut text))
-        .map_err(|error| WebError::file(path, error))?;
-    if text.len() as u64 > MAX_FILE_BYTES {
-        return Err(WebError::file(path, "the file exceeds 4 MiB"));
-    }
-
-    Ok(text
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&text)
-        .to_vec())
+        .and_then(|file| text_file::read_bytes(file, MAX_FILE_BYTES))
+        .map_err(|error| WebError::file(path, error))
 }
 
 /// The certificates of a file, at least one.

@@ -34,6 +34,7 @@ mod json;
 mod kubo_routes;
 mod library;
 mod limits;
+mod line_files;
 mod linearizable;
 mod links;
 mod members;

@@ -1,6 +1,6 @@
 //! `add`: adds files and folders.
 
-use std::path::PathBuf;
+use std::{fs::File, path::PathBuf};
 
 use clap::Args;
 use futures::{StreamExt, stream};
@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::meta;
 use crate::{
+    base::text_file,
     cli::{
         Context, Failure, Need, cluster, json_help,
         output::{
@@ -469,18 +470,29 @@ impl AddOutput {
             .join("\n")
     }
 }
+    const MAX_FILE_BYTES: u64 = 16 << 20;
+
 
 /// Reads the rules of `--ignore-rules-path` and `--ignore`, and notes those that cannot match.
 fn ignore_rules(args: &AddArgs, context: &Context) -> Result<IgnoreRules, Failure> {
     let mut lines = Vec::new();
     if let Some(path) = &args.ignore_rules_path {
-        let text =
-            std::fs::read(path).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
-        lines.extend(
-            String::from_utf8_lossy(&text)
-                .split('\n')
-                .map(str::to_owned),
-        );
+        let text = File::open(path)
+            .and_then(|file| text_file::read_lossy(file, MAX_FILE_BYTES))
+            .map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
+
+        // The CR in `Icon[\r]`, the usual rule for the folder icons of macOS, is no line end.
+        lines.extend(text.replace("[\n]", "[\r]").lines().map(str::to_owned));
+    }
+
+    for line in &lines {
+        if line.contains(char::REPLACEMENT_CHARACTER) && !line.starts_with('#') {
+            context.note(&format!(
+                "note: the rule `{}` is not UTF-8, so it matches no name that is; save the file \
+                 as UTF-8",
+                printable(line)
+            ));
+        }
     }
     lines.extend(args.ignore.iter().cloned());
 

@@ -1,12 +1,13 @@
 //! `cid`: converts and inspects CIDs, without a node.
 
-use std::io::{IsTerminal, Read};
+use std::io::IsTerminal;
 
 use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
+    base::text_file,
     cli::{Context, Failure, json_help, output},
     dag::{
         cids::{BASES, FORMAT_HELP, Rewrite},
@@ -257,19 +258,8 @@ fn cids_or_stdin(cids: Vec<String>) -> Result<Vec<String>, Failure> {
         ));
     }
 
-    let mut text = String::new();
-    let read = std::io::stdin()
-        .lock()
-        .take(MAX_INPUT_BYTES + 1)
-        .read_to_string(&mut text);
-    let read = read.map_err(|e| Failure::new(format!("standard input: {e}")))?;
-    if read as u64 > MAX_INPUT_BYTES {
-        let limit = output::bytes(MAX_INPUT_BYTES);
-        return Err(Failure::new(format!(
-            "standard input is larger than {limit}; divide it into smaller parts with `split`"
-        )));
-    }
-
+    let text = text_file::read(std::io::stdin(), MAX_INPUT_BYTES)
+        .map_err(|e| Failure::new(format!("standard input: {e}")))?;
     Ok(text
         .lines()
         .map(str::trim)

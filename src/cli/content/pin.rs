@@ -1,6 +1,6 @@
 //! `pin`: adds, lists, updates and verifies pins.
 
-use std::io::{BufRead, IsTerminal};
+use std::io::IsTerminal;
 
 use clap::{ArgAction, Args, Subcommand};
 use schemars::JsonSchema;
@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{dag::warn_of_jose_roots, list_pins, pin_remote, unpin};
 use crate::{
+    base::text_file,
     cli::{
         Context, Failure, Item, Listing, Need, json_help,
         output::progress::{Progress, ProgressArg, expected},
@@ -264,14 +265,13 @@ pub fn check_paths(paths: &[String]) -> Result<(), Failure> {
 
 /// The path arguments or, without any, the lines of standard input. Each must be a content path.
 pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
+    const MAX_INPUT_BYTES: u64 = 1 << 30;
+
     if paths.is_empty() && !std::io::stdin().is_terminal() {
-        let lines = std::io::stdin()
-            .lock()
+        let text = text_file::read(std::io::stdin(), MAX_INPUT_BYTES)
+            .map_err(|e| Failure::new(format!("standard input: {e}")))?;
+        paths = text
             .lines()
-            .collect::<Result<Vec<_>, _>>();
-        let lines = lines.map_err(|e| Failure::new(format!("standard input: {e}")))?;
-        paths = lines
-            .iter()
             .map(|line| line.trim().to_owned())
             .filter(|line| !line.is_empty())
             .collect();

@@ -1,24 +1,18 @@
 //! Reads a file with the secret of a token.
 
-use std::{
-    fs::File,
-    io::{self, Read},
-    path::Path,
-};
+use std::{fs::File, io, path::Path};
 
 use super::{
     TokenError,
     credentials::{self, SecretHash},
 };
+use crate::base::text_file;
 
 const MAX_BYTES: u64 = 16 * 1024;
 
 /// Reads a token file. The text is not trimmed.
 pub(crate) fn read_token(file: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(file)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
-    // `decode` honours a byte order mark: PowerShell redirects output as UTF-16.
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+    text_file::read_lossy(File::open(file)?, MAX_BYTES)
 }
 
 /// The hash of the secret in `api.first_token_file`.

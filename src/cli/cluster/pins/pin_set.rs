@@ -8,13 +8,11 @@ use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 
 use crate::{
-    base::cid,
+    base::{cid, text_file},
     cluster::{catalog::Labels, state::group::MAX_COPIES},
     http::rest::pin_catalog::ImportedPin,
 };
 
-/// The largest file in UTF-16, which is converted in memory.
-const MAX_UTF16_BYTES: u64 = 1 << 30;
 /// The longest line in a list of CIDs.
 const MAX_LINE_BYTES: u64 = 4_096;
 
@@ -116,21 +114,8 @@ type Pins = Box<dyn Iterator<Item = io::Result<Exported>>>;
 
 /// The pins of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell redirects
 /// output.
-pub fn read(mut input: Box<dyn BufRead>) -> io::Result<Pins> {
-    if let Some((encoding, mark)) = encoding_rs::Encoding::for_bom(input.fill_buf()?) {
-        input.consume(mark);
-        if encoding != encoding_rs::UTF_8 {
-            let mut bytes = Vec::new();
-            let is_whole =
-                (input.take(MAX_UTF16_BYTES).read_to_end(&mut bytes)? as u64) < MAX_UTF16_BYTES;
-            let text = encoding
-                .decode_without_bom_handling_and_without_replacement(&bytes)
-                .filter(|_| is_whole);
-            let invalid =
-                || io::Error::other("the UTF-16 text is invalid or over 1 GiB; save it as UTF-8");
-            input = Box::new(Cursor::new(text.ok_or_else(invalid)?.into_owned()));
-        }
-    }
+pub fn read(input: Box<dyn BufRead>) -> io::Result<Pins> {
+    let mut input = text_file::decoder(input);
 
     // Read ahead to detect the format, since a pipe may deliver only white space at first. The
     // bytes are put back, so that line numbers stay correct.
@@ -194,9 +179,6 @@ fn pin_in_line(line: &[u8]) -> Result<Option<Exported>, String> {
 
     let line = String::from_utf8_lossy(line);
     let text = line.trim().trim_matches('"');
-    if text.contains('\r') {
-        return Err("the line ends with CR alone; save the file with LF or CRLF".into());
-    }
     if text.is_empty() || text.starts_with('#') {
         return Ok(None);
     }

@@ -18,6 +18,7 @@ use crate::{
     cli::Failure,
     cluster::{Cluster, Token},
     config::{Config, Join},
+    http::access,
     node::Node,
 };
 
@@ -252,10 +253,7 @@ pub(super) fn token_reader(
 /// Reads a token file. An empty file counts as missing, because a shell creates it before the token
 /// is printed.
 fn read_token(path: &Path) -> io::Result<String> {
-    match std::fs::read_to_string(path)?
-        .trim_start_matches('\u{feff}')
-        .trim()
-    {
+    match access::read_token(path)?.trim() {
         "" => Err(io::Error::new(io::ErrorKind::NotFound, "it is empty")),
         token => Ok(token.to_owned()),
     }

@@ -16,7 +16,7 @@ use crate::{
     base::{
         HasKind, Kind, cid,
         retry::{self, Retry},
-        spawn_blocking,
+        spawn_blocking, text_file,
     },
     cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop},
     cluster::TaskState,
@@ -147,11 +147,7 @@ fn read(path: &Path) -> io::Result<String> {
         Box::new(File::open(path)?)
     };
 
-    let text = io::read_to_string(source.take(MAX_FILE_BYTES + 1))?;
-    if text.len() as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::other("the file is larger than 64 MiB; split it"));
-    }
-    Ok(text)
+    text_file::read(source, MAX_FILE_BYTES)
 }
 
 /// The tasks of a file, divided into requests.
