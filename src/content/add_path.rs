@@ -3,7 +3,6 @@
 
 use std::{
     fs::File,
-    io::Read,
     path::Path,
     pin::Pin,
     task::{Context, Poll, ready},
@@ -16,6 +15,7 @@ use tokio::sync::mpsc;
 use super::{
     AddOptions, Added, Content, ContentError,
     fs_walk::{self, WalkEvent, WalkOptions, Walker},
+    local::CheckedFile,
 };
 use crate::dag::{Chunking, chunk::Chunker, unixfs::Attributes};
 
@@ -153,7 +153,10 @@ impl PathReader {
         Ok(())
     }
 
-    fn send_chunks(&self, mut file: File, path: &Path, size: u64) -> Result<(), ReadError> {
+    fn send_chunks(&self, file: File, path: &Path, size: u64) -> Result<(), ReadError> {
+        let failed = |error| ContentError::io(path, error);
+        let mut file = CheckedFile::new(file, None).map_err(failed)?;
+
         // Fixed-size chunks are read directly, without a copy; other chunkers split larger reads.
         let (piece_bytes, mut chunker) = match self.chunking {
             Chunking::Size(size) => (size, None),
@@ -167,8 +170,9 @@ impl PathReader {
                 .saturating_add(1)
                 .clamp(4096, piece_bytes.max(4096) as u64) as usize;
             let mut piece = Vec::with_capacity(capacity.min(piece_bytes));
-            let reading = (&mut file).take(piece_bytes as u64).read_to_end(&mut piece);
-            let read = reading.map_err(|error| ContentError::io(path, error))?;
+            let read = file
+                .read_piece(&mut piece, piece_bytes as u64)
+                .map_err(failed)?;
             remaining = remaining.saturating_sub(read as u64);
 
             match &mut chunker {
@@ -183,6 +187,7 @@ impl PathReader {
             }
 
             if read < piece_bytes {
+                file.verify().map_err(failed)?;
                 if let Some(last) = chunker.and_then(Chunker::finish) {
                     self.send(ReadEvent::Chunk(last))?;
                 }

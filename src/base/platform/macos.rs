@@ -6,7 +6,7 @@ use std::{
     io,
     net::Ipv4Addr,
     num::NonZeroU64,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command},
     thread,
     time::Duration,
@@ -20,7 +20,7 @@ use rustix::{
 use socket2::SockRef;
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::Memory;
+use super::{Memory, WriteBack};
 
 /// The monotonic clock of macOS, unlike that of Linux, continues during sleep.
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
@@ -38,6 +38,20 @@ pub(crate) fn allocate_ahead(_file: &File, _from: u64, _length: u64) {}
 
 pub(crate) fn read_cached(_file: &File, _buffer: &mut [u8], _at: u64) -> rustix::io::Result<usize> {
     Err(Errno::NOSYS)
+}
+
+pub(crate) fn is_in_memory(_file: &File) -> bool {
+    false
+}
+
+pub(crate) fn write_back_of(_path: &Path) -> WriteBack {
+    WriteBack::OnSync
+}
+
+/// macOS can only sync all file systems at once.
+pub(crate) fn sync_file_system(_file: &File) -> io::Result<()> {
+    rustix::fs::sync();
+    Ok(())
 }
 
 pub(crate) fn short_path(_folder: &File) -> io::Result<PathBuf> {

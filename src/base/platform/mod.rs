@@ -22,3 +22,15 @@ pub(crate) struct Memory {
     pub total: u64,
     pub available: u64,
 }
+
+/// When a file system writes dirty pages to a disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(target_os = "macos", allow(dead_code))]
+pub(crate) enum WriteBack {
+    /// At a sync, and periodically.
+    OnSync,
+    /// Only periodically: a volatile overlay ignores syncs.
+    Periodic,
+    /// It has no disk. A write through a memory map may then never change a file's times.
+    Never,
+}

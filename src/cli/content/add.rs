@@ -396,10 +396,7 @@ async fn add(
                 .add_incremental(paths, options, incremental, None, progress)
                 .await
         }
-        None => Ok(client
-            .add_form(paths, options, None, progress)
-            .await?
-            .into()),
+        None => Ok(client.add_form(paths, options, progress).await?.into()),
     }
 }
 
@@ -470,11 +467,11 @@ impl AddOutput {
             .join("\n")
     }
 }
-    const MAX_FILE_BYTES: u64 = 16 << 20;
-
 
 /// Reads the rules of `--ignore-rules-path` and `--ignore`, and notes those that cannot match.
 fn ignore_rules(args: &AddArgs, context: &Context) -> Result<IgnoreRules, Failure> {
+    const MAX_FILE_BYTES: u64 = 16 << 20;
+
     let mut lines = Vec::new();
     if let Some(path) = &args.ignore_rules_path {
         let text = File::open(path)

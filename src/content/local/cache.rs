@@ -16,15 +16,15 @@ use std::{
 use bytes::{Buf, BufMut, Bytes};
 use sha2::{Digest, Sha256};
 
-use super::{Hashed, Scan, Stamp};
+use super::{Hashed, Scan, Stamp, write_back};
 use crate::{
     base::{Cid, cid},
     content::AddOptions,
 };
 
-/// The version in the cache key. Raise it when the format changes, or when the same options give
-/// other CIDs.
-const FORMAT: u32 = 1;
+/// The version in the cache key. Raise it when the format changes, when the same options give
+/// other CIDs, or when earlier entries may be wrong.
+const FORMAT: u32 = 2;
 /// Limits of the cache folder, beyond which the least recently used files are removed.
 const MAX_FILES: usize = 256;
 const MAX_BYTES: u64 = 1 << 30;
@@ -36,22 +36,49 @@ pub(crate) struct FileCache {
     pub root: Option<Cid>,
     /// The DAG of each file of the scan, if it is known.
     pub known: Vec<Option<Hashed>>,
+    /// For each file, whether every later write changes its stamp. Only those files are saved.
+    is_tracked: Vec<bool>,
 }
 
 impl FileCache {
-    /// Looks up the files of a scan of `paths`.
+    /// Looks up the files of a scan of `paths`, and prepares the unknown ones for being read. With
+    /// `rehash`, all are unknown.
     pub fn load(
         folder: Option<&Path>,
         paths: &[PathBuf],
         options: &AddOptions,
         scan: &Scan,
+        rehash: bool,
     ) -> FileCache {
         let path = folder.map(|folder| folder.join(file_name(paths, options)));
         let stored = path.as_ref().and_then(|path| fs::read(path).ok());
 
         let decoded = stored.and_then(|bytes| decode(&Bytes::from(bytes), scan));
-        let (root, known) = decoded.unwrap_or_else(|| (None, vec![None; scan.files.len()]));
-        FileCache { path, root, known }
+        let (root, mut known) = decoded.unwrap_or_else(|| (None, vec![None; scan.files.len()]));
+        if rehash {
+            known.fill(None);
+        }
+
+        let mut is_tracked: Vec<bool> = known.iter().map(Option::is_some).collect();
+        if path.is_some() {
+            let (indices, unknown): (Vec<usize>, Vec<&PathBuf>) = scan
+                .files
+                .iter()
+                .enumerate()
+                .filter(|(index, file)| !is_tracked[*index] && file.stamp.is_settled(scan.began_ms))
+                .map(|(index, file)| (index, &file.path))
+                .unzip();
+            for (index, tracked) in indices.into_iter().zip(write_back(&unknown)) {
+                is_tracked[index] = tracked;
+            }
+        }
+
+        FileCache {
+            path,
+            root,
+            known,
+            is_tracked,
+        }
     }
 
     pub fn save(&self, scan: &Scan) {
@@ -72,9 +99,11 @@ impl FileCache {
             &self.root.map(|root| root.to_bytes()).unwrap_or_default(),
         );
 
-        for (file, hashed) in scan.files.iter().zip(&self.known) {
-            let Some(hashed) = hashed else { continue };
-            if !file.stamp.is_settled(scan.began_ms) {
+        for (index, file) in scan.files.iter().enumerate() {
+            let Some(hashed) = &self.known[index] else {
+                continue;
+            };
+            if !self.is_tracked[index] {
                 continue;
             }
 

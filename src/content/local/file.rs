@@ -3,14 +3,16 @@
 use std::{
     fs::File,
     io::{self, Read, Seek, SeekFrom},
-    os::unix::fs::OpenOptionsExt,
 };
 
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
-use rustix::fs::OFlags;
 
-use super::scan::{LocalFile, Scan, Stamp};
+use super::{
+    CheckedFile, checked,
+    scan::{LocalFile, Scan},
+    write_back,
+};
 use crate::{
     base::{Block, Cid, cid},
     content::{AddOptions, ContentError},
@@ -145,13 +147,15 @@ impl LocalFile {
         on_read: OnRead,
         each: &mut dyn FnMut(Bytes) -> Result<(), ContentError>,
     ) -> Result<(), ContentError> {
-        let file = self.open()?;
+        let failed = |error| self.io_error(error);
+        let mut file = CheckedFile::new(self.open()?, Some(self.stamp)).map_err(failed)?;
         let piece_bytes = options.params.chunker.max_bytes().max(MIN_READ_BYTES) as u64;
         let mut chunker = Chunker::new(options.params.chunker);
 
         let mut remaining = self.stamp.size;
         while remaining > 0 {
-            let piece = self.read(&file, remaining.min(piece_bytes))?;
+            let size = remaining.min(piece_bytes);
+            let piece = self.read(size, |piece| file.read_piece(piece, size))?;
             remaining -= piece.len() as u64;
             on_read(piece.len() as u64)?;
 
@@ -161,15 +165,11 @@ impl LocalFile {
             }
         }
 
-        let has_more = (&file)
-            .read(&mut [0])
-            .map_err(|error| self.io_error(error))?
-            > 0;
-        if has_more
-            || Stamp::of(&file.metadata().map_err(|error| self.io_error(error))?) != self.stamp
-        {
+        let has_more = file.read(&mut [0]).map_err(failed)? > 0;
+        if has_more || !self.is_unchanged() {
             return Err(self.changed());
         }
+        file.verify().map_err(failed)?;
         chunker.finish().map_or(Ok(()), each)
     }
 
@@ -183,27 +183,24 @@ impl LocalFile {
         let mut file = self.open()?;
         file.seek(SeekFrom::Start(offset))
             .map_err(|error| self.io_error(error))?;
-        let chunk = self.read(&file, size)?;
+        let chunk = self.read(size, |piece| file.take(size).read_to_end(piece))?;
 
         let (leaf, _) = leaf_with(&options.params, chunk, &Attributes::default())?;
         Ok(leaf.block)
     }
 
     fn open(&self) -> Result<File, ContentError> {
-        // A pipe may have taken the file's place.
-        let flags = OFlags::NONBLOCK.bits() as i32;
-        File::options()
-            .read(true)
-            .custom_flags(flags)
-            .open(&self.path)
-            .map_err(|error| self.io_error(error))
+        write_back::open(&self.path).map_err(|error| self.io_error(error))
     }
 
-    fn read(&self, file: &File, size: u64) -> Result<Bytes, ContentError> {
+    /// The bytes that `fill` reads, which must be as many as `size`.
+    fn read(
+        &self,
+        size: u64,
+        fill: impl FnOnce(&mut Vec<u8>) -> io::Result<usize>,
+    ) -> Result<Bytes, ContentError> {
         let mut piece = Vec::with_capacity(size as usize);
-        file.take(size)
-            .read_to_end(&mut piece)
-            .map_err(|error| self.io_error(error))?;
+        fill(&mut piece).map_err(|error| self.io_error(error))?;
         if piece.len() as u64 == size {
             Ok(piece.into())
         } else {
@@ -213,12 +210,12 @@ impl LocalFile {
 
     /// The error for a file that no longer matches its hash.
     pub(super) fn changed(&self) -> ContentError {
-        let reason = if self.is_unchanged() {
-            "the file's content has changed, but not its size or timestamps; run the command again \
-             with `--rehash`"
-        } else {
-            "the file has changed during the upload; try again when nothing is writing to it"
-        };
+        if !self.is_unchanged() {
+            return self.io_error(checked::changed());
+        }
+
+        let reason = "the file's content has changed, but not its size or timestamps; run the \
+                      command again with `--rehash`";
         self.io_error(io::Error::new(io::ErrorKind::InvalidInput, reason))
     }
 

@@ -2,14 +2,19 @@
 //!
 //! A [`Scan`] lists the files, the [`FileCache`] knows the CIDs of unchanged ones, and a
 //! [`LocalDag`] hashes the others and returns any block on request. Everything here blocks.
-//! Invariant: the root equals that of a `TreeAdder`.
+//! Invariant: the root equals that of a `TreeAdder`. Every upload, also a plain one, reads its
+//! files through [`CheckedFile`].
 
 mod cache;
+mod checked;
 mod dag;
 mod file;
 mod scan;
+mod write_back;
 
 pub(crate) use cache::FileCache;
+pub(crate) use checked::CheckedFile;
 pub(crate) use dag::LocalDag;
 pub(crate) use file::{Hashed, OnRead, hash_missing};
 pub(crate) use scan::{Scan, Stamp};
+pub(crate) use write_back::write_back;

@@ -13,8 +13,11 @@ const SECOND_NS: i64 = 1_000_000_000;
 const FINE_TICK_NS: i64 = SECOND_NS / 10;
 /// An upper bound of the timestamp resolution of file systems that record whole seconds.
 const COARSE_TICK_NS: i64 = 3 * SECOND_NS;
+/// An upper bound of the time for which a page stays dirty. Linux writes it back after about 30 s.
+const DIRTY_NS: i64 = 600 * SECOND_NS;
 
-/// Equal stamps mean equal content, if the first one [is settled](Stamp::is_settled).
+/// Equal stamps mean equal content, if the first one [is settled](Stamp::is_settled) and the file
+/// was [written back](super::write_back()) before it was read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub size: u64,
@@ -33,6 +36,11 @@ impl Stamp {
             mtime_ns: in_ns(meta.mtime(), meta.mtime_nsec()),
             ctime_ns: in_ns(meta.ctime(), meta.ctime_nsec()),
         }
+    }
+
+    /// Whether the file is so recent that some of its pages may not be on the disk yet.
+    pub(super) fn may_be_dirty(&self, now_ms: u64) -> bool {
+        self.ctime_ns > (now_ms as i64).saturating_mul(1_000_000) - DIRTY_NS
     }
 
     /// Whether any later write would change the stamp. As in Git's "racy" rule, a file that was

@@ -202,9 +202,7 @@ impl Client {
         let mut previous_bytes = 0;
         for paths in groups {
             let added = self
-                .add_form(paths, options, None, |bytes| {
-                    progress(previous_bytes + bytes)
-                })
+                .add_form(paths, options, |bytes| progress(previous_bytes + bytes))
                 .await?;
             previous_bytes += added.size;
             results.push(added);
@@ -219,8 +217,7 @@ impl Client {
         options: &AddOptions,
         progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
-        self.add_form(&[path.to_owned()], options, None, progress)
-            .await
+        self.add_form(&[path.to_owned()], options, progress).await
     }
 
     /// Adds bytes as one file named [`AddOptions::stdin_name`].
@@ -254,6 +251,16 @@ impl Client {
         &self,
         paths: &[PathBuf],
         options: &AddOptions,
+        progress: impl FnMut(u64),
+    ) -> Result<Added, ClientError> {
+        let upload = upload::start(paths, options, upload::Stamps::new())?;
+        self.send_form(upload, options, None, progress).await
+    }
+
+    pub(super) async fn send_form(
+        &self,
+        upload: Upload,
+        options: &AddOptions,
         on_added: OnAdded<'_>,
         mut progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
@@ -263,7 +270,7 @@ impl Client {
             mut counted,
             failure,
             name,
-        } = upload::start(paths, options)?;
+        } = upload;
 
         let name = if options.wrap { String::new() } else { name };
         let mut request = options.request().with("roots-only", on_added.is_none());

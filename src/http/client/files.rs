@@ -146,7 +146,7 @@ impl Client {
             mut counted,
             failure,
             ..
-        } = upload::start(&[from], &AddOptions::default())?;
+        } = upload::start(&[from], &AddOptions::default(), upload::Stamps::new())?;
 
         let mut request = ApiRequest::post("/api/v0/files/write")
             .arg(path)

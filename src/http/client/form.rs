@@ -19,7 +19,7 @@ use super::{
     transport::ApiRequest,
     upload::{boundary, head},
 };
-use crate::dag::unixfs::Attributes;
+use crate::{content::local::CheckedFile, dag::unixfs::Attributes};
 
 /// Bytes read at a time.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -132,10 +132,13 @@ fn read(
             path
         };
         let fail = |e: std::io::Error| ReadError::Failed(ClientError::file(name, &e));
-        let mut from: Box<dyn Read> = if stdin {
-            Box::new(std::io::stdin().lock())
-        } else {
-            Box::new(fs::File::open(path).map_err(fail)?)
+        let mut file = (!stdin)
+            .then(|| CheckedFile::new(fs::File::open(path)?, None))
+            .transpose()
+            .map_err(fail)?;
+        let from: &mut dyn Read = match &mut file {
+            Some(file) => file,
+            None => &mut std::io::stdin(),
         };
 
         loop {
@@ -152,6 +155,7 @@ fn read(
                 Err(e) => return Err(fail(e)),
             }
         }
+        file.map_or(Ok(()), CheckedFile::verify).map_err(fail)?;
     }
 
     send(format!("\r\n--{boundary}--\r\n").into_bytes())

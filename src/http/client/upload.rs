@@ -1,7 +1,7 @@
 //! Sends files and directories as the multipart form of Kubo's `add`, streamed while they are read.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     io::Read,
     path::{Path, PathBuf},
     sync::Arc,
@@ -16,7 +16,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{AddOptions, ClientError};
 use crate::{
     base::random,
-    content::{ContentError, WalkEvent, Walker, root_of},
+    content::{
+        ContentError, WalkEvent, Walker,
+        local::{CheckedFile, Stamp},
+        root_of,
+    },
     dag::unixfs::Attributes,
     http::rpc::go_mode,
 };
@@ -45,6 +49,9 @@ pub(super) struct Upload {
     /// The name of the last path.
     pub name: String,
 }
+
+/// The stamps of files, by their paths within the upload.
+pub(super) type Stamps = HashMap<Vec<u8>, Stamp>;
 
 type Piece = Result<Bytes, std::io::Error>;
 
@@ -122,7 +129,12 @@ pub(super) fn total(paths: &[PathBuf], options: &AddOptions) -> Option<u64> {
 }
 
 /// Starts reading `paths` into the body of a request; the queue limits how far it reads ahead.
-pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, ClientError> {
+/// A file fails the upload if it is written while it is read, or since its stamp in `listed`.
+pub(super) fn start(
+    paths: &[PathBuf],
+    options: &AddOptions,
+    listed: Stamps,
+) -> Result<Upload, ClientError> {
     let boundary = boundary();
     let (pieces, queue) = mpsc::channel(QUEUED_PIECES);
     let (count, counted) = watch::channel(UploadProgress::default());
@@ -141,6 +153,7 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
         boundary: boundary.clone(),
         piece: Vec::new(),
         first: true,
+        listed,
     };
     let reader_failure = failure.clone();
 
@@ -249,6 +262,7 @@ struct FormWriter {
     /// The piece being filled.
     piece: Vec<u8>,
     first: bool,
+    listed: Stamps,
 }
 
 impl FormWriter {
@@ -312,10 +326,14 @@ impl FormWriter {
                     self.counted.files += 1;
                 }
                 WalkEvent::File(name, attributes, path, size) => {
-                    let file = walker.open(&path)?;
+                    let failed = |error| ContentError::io(&path, error);
+                    let listed = self.listed.get(&name).copied();
+                    let mut file = CheckedFile::new(walker.open(&path)?, listed).map_err(failed)?;
+
                     self.head(&name, &attributes, "application/octet-stream")?;
                     self.counted.files += 1;
-                    self.copy(&path, file, size)?;
+                    self.copy(&path, &mut file, size)?;
+                    file.verify().map_err(failed)?;
                 }
             }
         }

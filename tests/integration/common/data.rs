@@ -34,6 +34,14 @@ pub fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> String {
     path.to_string_lossy().into_owned()
 }
 
+/// A temporary folder for files whose uploads are to be cached. Files on tmpfs never are, and `/tmp`
+/// may be one.
+pub fn folder_on_disk() -> tempfile::TempDir {
+    tempfile::tempdir_in("/var/tmp")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
+
 /// All files below a folder, in no particular order.
 pub fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();

@@ -4,13 +4,14 @@
 
 mod edits;
 pub mod observe;
+mod writers;
 
 use std::{fs, path::PathBuf, process::Command};
 
 use serde_json::{Value, json};
 
 use self::observe::{Proxy, Reads, settle};
-use crate::common::{Daemon, JSON, Start, binary, http};
+use crate::common::{Daemon, JSON, Start, binary, folder_on_disk, http};
 
 /// A daemon, a folder of files, and a cache of its own.
 struct Site {
@@ -22,7 +23,7 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = folder_on_disk();
         let files = folder.path().join("files");
         fs::create_dir(&files).unwrap();
         for (name, seed, length) in [("a", 1, 600_000), ("b", 2, 600_000), ("c", 3, 100)] {

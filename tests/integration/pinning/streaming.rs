@@ -9,7 +9,7 @@ use super::{
     *,
 };
 use crate::{
-    common::{binary, until},
+    common::{binary, folder_on_disk, until},
     incremental::{
         noise,
         observe::{Proxy, Reads, settle},
@@ -31,7 +31,7 @@ struct Site {
 impl Site {
     /// A site with `count` files of `bytes` each, which are named by their numbers.
     fn new(count: u64, bytes: u64) -> Site {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = folder_on_disk();
         let files = folder.path().join("files");
         fs::create_dir(&files).unwrap();
         for seed in 0..count {

@@ -3,6 +3,7 @@
 mod broker;
 mod sandbox;
 mod syscalls;
+mod write_back;
 
 use std::{
     fs::{self, File},
@@ -23,6 +24,7 @@ use rustix::{
 };
 pub(crate) use sandbox::{check_sandbox, enter_sandbox};
 use socket2::SockRef;
+pub(crate) use write_back::{is_in_memory, sync_file_system, write_back_of};
 
 use super::Memory;
 

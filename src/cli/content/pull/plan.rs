@@ -6,12 +6,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
+    blocking,
     files::has_content,
     folder::{DiskEntry, Folder, Scan},
     record::{Item, Items, Record, split},
 };
 use crate::{
+    base::platform::{self, WriteBack},
     cli::Failure,
+    content::local::write_back,
     http::{
         Client,
         rest::entries::{EntryType, unescape},
@@ -60,18 +63,45 @@ pub fn recover(record: &mut Record, folder: &Folder) -> Result<(), Failure> {
     Ok(())
 }
 
+/// What an unchanged stamp says about a file's content. A write through a memory map may leave the
+/// stamp as it was.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    /// The content is unchanged.
+    Full,
+    /// The content is compared. The stamp decides only where that is impossible.
+    Fallback,
+    /// Only the content decides.
+    None,
+}
+
+impl Trust {
+    pub fn of(record: &Record, folder: &Folder) -> Trust {
+        if platform::write_back_of(&folder.full_path(b"")) == WriteBack::Never {
+            Trust::None
+        } else if record.is_written_back {
+            Trust::Full
+        } else {
+            Trust::Fallback
+        }
+    }
+}
+
 pub struct Planner<'a> {
     pub client: &'a Client,
     pub root: &'a str,
     pub folder: &'a Folder,
     pub scan: &'a Scan,
     pub pulled: &'a Items,
+    pub trust: Trust,
 }
 
 impl Planner<'_> {
     /// Plans the update, and fills in `stamp` and `is_written` of the `wanted` items that are
     /// already in place.
     pub async fn plan(&self, wanted: &mut Items) -> Result<Plan, Failure> {
+        let untracked = self.write_back(wanted).await?;
+
         let mut plan = Plan::default();
         // Folders that cannot be removed, because one of their entries is kept.
         let mut occupied = BTreeSet::new();
@@ -106,10 +136,9 @@ impl Planner<'_> {
                 .await?
             {
                 new.is_written = is_written;
-                new.stamp = if let DiskEntry::File(stamp) = found {
-                    Some(*stamp)
-                } else {
-                    None
+                new.stamp = match found {
+                    DiskEntry::File(stamp) if !untracked.contains(&path) => Some(*stamp),
+                    _ => None,
                 };
             } else if !is_clean || occupied.contains(&path) {
                 plan.conflicts.push(path);
@@ -124,6 +153,34 @@ impl Planner<'_> {
         Ok(plan)
     }
 
+    /// Writes back the files whose stamps may be recorded after a comparison of their content.
+    /// Returns those whose stamps still may miss a write.
+    async fn write_back(&self, wanted: &Items) -> Result<BTreeSet<Bytes>, Failure> {
+        let mut paths = Vec::new();
+        let mut full_paths = Vec::new();
+        for (path, found) in self.scan {
+            let is_known = self
+                .pulled
+                .get(path)
+                .is_some_and(|old| self.is_known(found, old));
+            if !is_known && wanted.get(path).is_some_and(|new| has_size(found, new)) {
+                paths.push(path.clone());
+                full_paths.push(self.folder.full_path(path));
+            }
+        }
+
+        let is_tracked = blocking(move || Ok(write_back(&full_paths))).await?;
+        let files = paths.into_iter().zip(is_tracked);
+        Ok(files
+            .filter_map(|(path, is_tracked)| (!is_tracked).then_some(path))
+            .collect())
+    }
+
+    /// Whether the entry on disk is certain to match the recorded item, without being read.
+    fn is_known(&self, found: &DiskEntry, old: &Item) -> bool {
+        is_untouched(found, old) && (self.trust == Trust::Full || old.node.kind != EntryType::File)
+    }
+
     /// Whether the entry on disk is unchanged since the last pull.
     async fn is_clean(
         &self,
@@ -132,7 +189,7 @@ impl Planner<'_> {
         old: Option<&Item>,
     ) -> Result<bool, Failure> {
         let Some(old) = old else { return Ok(false) };
-        if is_untouched(found, old) {
+        if self.is_known(found, old) {
             return Ok(true);
         }
         if !has_size(found, old) {
@@ -144,7 +201,7 @@ impl Planner<'_> {
         Ok(
             has_content(&self.client.clone().offline(), &old.node.cid, old, file)
                 .await
-                .unwrap_or(false),
+                .unwrap_or(self.trust == Trust::Fallback && is_untouched(found, old)),
         )
     }
 

@@ -61,14 +61,17 @@ pub struct Stamp {
     ctime: (i64, i64),
 }
 
-/// The record of one folder, stored as two CBOR values: the folder's path, then `items` and
-/// `pending`.
+/// The record of one folder, stored as three CBOR values: the folder's path, `items` with
+/// `pending`, and `is_written_back`.
 pub struct Record {
     file: PathBuf,
     folder: PathBuf,
     pub items: Items,
     /// The items that an update is about to put in place.
     pub pending: Items,
+    /// Whether the stamps are those of files without dirty mapped pages. Release 0.2.0 did not
+    /// ensure that, and its records lack this value.
+    pub is_written_back: bool,
 }
 
 impl Item {
@@ -143,6 +146,7 @@ impl Record {
             folder,
             items: Items::new(),
             pending: Items::new(),
+            is_written_back: false,
         })
     }
 
@@ -163,7 +167,8 @@ impl Record {
 
         if read_folder(&mut reader).as_ref() == Some(&record.folder) {
             (record.items, record.pending) =
-                ciborium::from_reader::<(Items, Items), _>(reader).unwrap_or_default();
+                ciborium::from_reader::<(Items, Items), _>(&mut reader).unwrap_or_default();
+            record.is_written_back = ciborium::from_reader(reader).unwrap_or(false);
         }
         Ok(record)
     }
@@ -190,6 +195,7 @@ impl Record {
         }
 
         self.pending.clear();
+        self.is_written_back = true;
         self.save()?;
         self.remove_orphans(now);
         tick.await;
@@ -209,6 +215,7 @@ impl Record {
         ciborium::into_writer(&folder, &mut writer).map_err(io::Error::other)?;
         ciborium::into_writer(&(&self.items, &self.pending), &mut writer)
             .map_err(io::Error::other)?;
+        ciborium::into_writer(&self.is_written_back, &mut writer).map_err(io::Error::other)?;
         writer.flush()?;
         drop(writer);
 

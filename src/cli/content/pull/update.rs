@@ -13,7 +13,7 @@ use super::{
     files::{Download, Totals},
     folder::{DiskEntry, Folder, STAGING, Scan},
     listing,
-    plan::{Plan, Planner, recover},
+    plan::{Plan, Planner, Trust, recover},
     record::{Item, Items, Record, join, split},
     until_stopped,
 };
@@ -82,6 +82,7 @@ impl Update {
             folder: &folder,
             scan: &scan,
             pulled: &record.items,
+            trust: Trust::of(&record, &folder),
         };
         let plan = planner.plan(&mut wanted).await?;
         if !plan.conflicts.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::{Added, ClientError, Run, UploadTerms, blocking};
+use super::{Added, ClientError, Run, UploadTerms, blocking, upload};
 use crate::{
     base::cid,
     content::local::{FileCache, Hashed, Scan},
@@ -77,9 +77,15 @@ impl Run<'_> {
                 cache.known[index] = hashed(event);
             }
         };
+
+        let listed = scan
+            .files
+            .iter()
+            .map(|file| (file.name.clone(), file.stamp));
+        let upload = upload::start(self.paths, self.options, listed.collect())?;
         let added = self
             .client
-            .add_form(self.paths, self.options, Some(&mut learn), |bytes| {
+            .send_form(upload, self.options, Some(&mut learn), |bytes| {
                 self.meter.set(bytes)
             })
             .await?;

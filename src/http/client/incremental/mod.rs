@@ -252,9 +252,7 @@ impl Run<'_> {
     async fn add_plain(&self) -> Result<Uploaded, ClientError> {
         Ok(self
             .client
-            .add_form(self.paths, self.options, None, |bytes| {
-                self.meter.set(bytes)
-            })
+            .add_form(self.paths, self.options, |bytes| self.meter.set(bytes))
             .await?
             .into())
     }
@@ -283,11 +281,8 @@ impl Run<'_> {
         let paths = self.paths.to_vec();
         let incremental = self.incremental.clone();
         blocking(move || {
-            let mut cache =
-                FileCache::load(incremental.cache_folder.as_deref(), &paths, &import, &scan);
-            if incremental.rehash {
-                cache.known.fill(None);
-            }
+            let folder = incremental.cache_folder.as_deref();
+            let cache = FileCache::load(folder, &paths, &import, &scan, incremental.rehash);
             Ok((scan, cache))
         })
         .await
