@@ -121,6 +121,11 @@ def test_a_failure_has_the_remote_traceback_and_the_other_results(kit: IPFSKit, 
     assert results(kit, failure.value.reply) == {"a.txt": "1", "deep/.zarray": "3"}
 
 
+def test_a_result_that_would_lose_a_value_fails_its_task(kit: IPFSKit, texts: Path) -> None:
+    with pytest.raises(errors.TaskError, match="a.txt: TypeError: the result has the key '1' twice"):
+        kit.map(lambda path: {1: "number", "1": "text"}, texts, glob="a.txt")
+
+
 def test_a_failure_on_this_node_alone_has_its_traceback(lone: Daemon, node: Daemon, kit: IPFSKit, texts: Path) -> None:
     def parse(path: Path) -> int:
         print("noise\n" * 30_000)

@@ -50,17 +50,52 @@ def _awaited(value: Any) -> Any:
     return _event_loop().run(value) if inspect.iscoroutine(value) else value
 
 
-def _as_list(value: Any) -> Any:
+def _from_array(value: Any) -> Any:
+    """An array as lists, and as dicts where it has labels, which `tolist` alone would drop."""
     if not hasattr(value, "tolist"):
         raise TypeError(f"the function returned a {type(value).__name__}; return bytes, text, an array or a JSON value")
+
+    dtype: Any = getattr(value, "dtype", None)
+    if getattr(dtype, "kind", None) in ("m", "M"):
+        raise TypeError(f"the function returned times of the type {dtype}, which JSON lacks; convert them with .astype(str)")
+    if getattr(dtype, "names", None):
+        return list(value) if value.ndim else {name: value[name] for name in dtype.names}
+    if hasattr(getattr(value, "index", None), "tolist"):
+        return _from_series(value)
     return value.tolist()
+
+
+def _from_series(series: Any) -> Any:
+    labels = series.index.tolist()
+    is_default_index = type(series.index).__name__ == "RangeIndex" and series.index.name is None
+    if is_default_index and labels == list(range(len(labels))):
+        return series.tolist()
+
+    if not all(isinstance(label, str | int | float | None) for label in labels) or len(set(labels)) < len(labels):
+        raise TypeError("the function returned a Series whose labels repeat, or are neither text nor numbers; return its .to_csv()")
+    return dict(zip(labels, series.tolist(), strict=True))
+
+
+def _refuse_equal_keys(pairs: list[tuple[str, object]]) -> None:
+    seen = set()
+    for key, _ in pairs:
+        if key in seen:
+            raise TypeError(f"the result has the key {key!r} twice, since JSON turns every key into text; use keys of one type")
+        seen.add(key)
+
+
+def _as_json(value: object) -> str:
+    text = json.dumps(value, default=_from_array)
+    if "{" in text:
+        json.loads(text, object_pairs_hook=_refuse_equal_keys, parse_float=str)
+    return text
 
 
 def _store(value: object, path: Path) -> None:
     if isinstance(value, bytes | bytearray | memoryview):
         data = bytes(value)
     else:
-        data = (value if isinstance(value, str) else json.dumps(value, default=_as_list)).encode()
+        data = (value if isinstance(value, str) else _as_json(value)).encode()
 
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("xb") as file:
