@@ -156,3 +156,12 @@ def test_a_node_that_is_only_slow_is_waited_for(master, dead, monkeypatch):
             assert not client.exists(master.cli("add", "-Q", "--only-hash", input="nowhere"), timeout=1)
             client.add(b"after a silence")
             assert event.result()["type"] != "heartbeat", "the stream was not opened again"
+
+
+def test_a_token_file_may_have_a_byte_order_mark(tmp_path, monkeypatch):
+    with Daemon(tmp_path / "repo", IPFS_KIT_API_AUTH="required") as daemon:
+        token = daemon.cli("auth", "create", "reader", "--scope", "read")
+        monkeypatch.setenv("IPFS_KIT_API_TOKEN_FILE", str(tmp_path / "token"))
+        for encoding in ("utf-8-sig", "utf-16"):
+            (tmp_path / "token").write_text(f"{token}\r\n", encoding)
+            assert IPFSClient(daemon.url).list_pins() == {}

@@ -163,3 +163,10 @@ def test_options_and_metrics(client, tmp_path):
         options = {"repo": str(tmp_path / "new"), "gateway_urls": [gateway], "cache_config": cache}
         assert python(f"import fsspec; print(fsspec.filesystem('ipfs', **{options}).cat({cid!r}))") == "b'by the gateway'"
         assert (tmp_path / "cache").is_dir()
+
+
+def test_arguments_without_effect_are_named(client):
+    with pytest.warns(UserWarning, match="ignores memory_size"):
+        fsspec.filesystem("ipfs", cache_config={"memory_size": 1})
+    with pytest.warns(UserWarning, match="wait is ignored"):
+        client.cluster_status(wait=5)

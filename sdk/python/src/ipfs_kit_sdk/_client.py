@@ -94,7 +94,9 @@ def _tokens(given: str | Sequence[str] | None, nodes: list[_address.Address]) ->
         return dict(zip(nodes, map(_checked, given), strict=True))
     token = given or os.environ.get("IPFS_KIT_API_TOKEN", "")
     if not token and (file := os.environ.get("IPFS_KIT_API_TOKEN_FILE")):
-        token = Path(file).read_text()
+        # PowerShell redirects output as UTF-16, and some editors add a byte order mark.
+        saved = Path(file).read_bytes()
+        token = saved.decode(json.detect_encoding(saved), errors="replace")
     return _checked(token)
 
 
@@ -263,6 +265,8 @@ class AsyncIPFSClient(Base, MapCalls):
     async def cluster_status(self, cid: str | None = None, *, wait: float = 0) -> Json:
         """The cluster's health; or the copies of a pin, after up to `wait` seconds for their minimum."""
         if cid is None:
+            if wait:
+                warnings.warn("wait is ignored without a cid: it waits for the copies of a pin", stacklevel=2)
             return await self._session.call(Request("GET /api/v2/cluster/status"))
         query = {"cid": cid, "wait_ms": round(wait * 1000) or None}
         return await self._session.call(Request("GET /api/v2/cluster/pins/status", query, unlimited=wait > self._session.timeout))

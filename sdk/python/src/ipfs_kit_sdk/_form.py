@@ -7,12 +7,13 @@ import secrets
 import warnings
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 from urllib.parse import quote
+
+from ._checked import read_pieces
 
 Content = str | bytes | bytearray | memoryview | os.PathLike[str] | IO[bytes] | Iterable[bytes]
 
-PIECE_BYTES = 1 << 20
 MIN_PIECE_BYTES = 64 << 10
 FILE = "application/octet-stream"
 # Hidden files without which a format is unreadable: the metadata of Zarr 2.
@@ -104,8 +105,7 @@ class Form:
         disposition = f'form-data; name="file"; filename="{quote(os.fsencode(name), safe="")}"'
         yield f"--{self._boundary}\r\nContent-Disposition: {disposition}\r\nContent-Type: {media_type}\r\n\r\n".encode()
         # Iterating over a file gives lines, which have no bound.
-        read = getattr(source, "read", None)
-        for piece in iter(lambda: read(PIECE_BYTES), b"") if read else source:
+        for piece in read_pieces(cast(IO[bytes], source)) if hasattr(source, "read") else source:
             if not isinstance(piece, bytes | bytearray):
                 raise TypeError(f"content must give bytes, not {type(piece).__name__}; open files with 'rb'")
             yield bytes(piece)

@@ -17,8 +17,9 @@ from fsspec.callbacks import DEFAULT_CALLBACK
 
 from . import _content
 from ._blocking import IPFSClient
+from ._checked import PIECE_BYTES, read_pieces
 from ._files import Reader, Writer
-from ._form import PIECE_BYTES, Content, Form
+from ._form import Content, Form
 from ._io import finish
 from ._references import Resolver, is_reference
 from ._session import Json, Request, words
@@ -74,6 +75,8 @@ class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
             options.pop(name, None)
         if socket_path:
             api_url = [f"unix:{os.fspath(socket_path)}", *words(api_url or [])]
+        if unknown := (cache_config or {}).keys() - _CACHE_VARIABLES.keys():
+            warnings.warn(f"cache_config ignores {', '.join(sorted(unknown))}; it takes {', '.join(_CACHE_VARIABLES)}", stacklevel=2)
         settings = {variable: str(value) for key, value in (cache_config or {}).items() if (variable := _CACHE_VARIABLES.get(key))}
         if gateway_urls:
             settings["IPFS_KIT_RETRIEVAL_GATEWAYS"] = ",".join(url.removesuffix("/ipfs/{cid}") for url in words(gateway_urls))
@@ -303,7 +306,7 @@ class MFSFileSystem(_FileSystem):
 
     def put_file(self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any) -> None:
         def pieces(file: IO[bytes]) -> Iterator[bytes]:
-            while piece := file.read(PIECE_BYTES):
+            for piece in read_pieces(file):
                 yield piece
                 callback.relative_update(len(piece))
 
