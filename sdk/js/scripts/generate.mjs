@@ -1,11 +1,11 @@
-// Writes src/schema.ts from the OpenAPI document of IPFS_KIT_BIN. With --check it fails if the file differs.
+// Writes src/schema.ts and src/parameters.ts from the OpenAPI document of IPFS_KIT_BIN. With --check it fails if they differ.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import openapiTS, { astToString } from 'openapi-typescript'
 import { format, resolveConfig } from 'prettier'
 import { Daemon } from './daemon.mjs'
 
-const FILE = join(import.meta.dirname, '../src/schema.ts')
+const SOURCES = join(import.meta.dirname, '../src')
 /** Second names of routes, and the Pinning Service API, which has clients of its own. */
 const LEFT_OUT = /^\w+ \/(api\/v1|pinning)\/|^GET \/api\/v0\//
 
@@ -53,16 +53,26 @@ const types = await openapiTS(
   { openapi, info, components: { schemas } },
   { defaultNonNullable: false, emptyObjectsUnknown: true },
 )
-const header = '// Written by `npm run generate` from /openapi.json. Do not edit.\n'
-const source = await format(header + astToString(types).replaceAll('@description ', ''), {
-  ...(await resolveConfig(FILE)),
-  filepath: FILE,
-})
 
-if (!process.argv.includes('--check')) {
-  writeFileSync(FILE, source)
-} else if (source !== readFileSync(FILE, 'utf8')) {
-  console.error("the API and sdk/js/src/schema.ts differ: run 'npm run generate' in sdk/js")
-  process.exit(1)
+async function write(name, code) {
+  const file = join(SOURCES, name)
+  const header = '// Written by `npm run generate` from /openapi.json. Do not edit.\n'
+  const source = await format(header + code, { ...(await resolveConfig(file)), filepath: file })
+
+  if (!process.argv.includes('--check')) {
+    writeFileSync(file, source)
+  } else if (source !== readFileSync(file, 'utf8')) {
+    console.error(`the API and sdk/js/src/${name} differ: run 'npm run generate' in sdk/js`)
+    process.exit(1)
+  }
 }
+
+// Only the routes whose options the client checks, to keep bundles small.
+const client = readFileSync(join(SOURCES, 'client.ts'), 'utf8')
+const parameters = routes
+  .filter(([name]) => client.includes(`checkedFor('${name}'`))
+  .map(([name, { properties }]) => [name, Object.keys(properties.request.properties.query.properties)])
+
+await write('schema.ts', astToString(types).replaceAll('@description ', ''))
+await write('parameters.ts', `export const PARAMETERS = ${JSON.stringify(Object.fromEntries(parameters))}`)
 console.log(`src/schema.ts has the API's ${routes.length} routes`)

@@ -1,5 +1,6 @@
 /** Calls any route, with the types that were generated from OpenAPI. */
 import { IPFSError, refusal } from './errors.js'
+import { checked, unknownNames } from './options.js'
 import type { components } from './schema.js'
 import { type Entry, sendForm } from './upload.js'
 
@@ -35,11 +36,28 @@ type Arguments<R extends keyof Routes> = Options extends Request<R> ? [Request<R
 type Replying<Form extends string> = { [R in keyof Routes]: Form extends keyof Routes[R] ? R : never }[keyof Routes]
 type AnyRequest = Options & { query?: Record<string, string | number | boolean | string[] | undefined>; body?: unknown }
 
+const CLIENT_OPTIONS = ['apiUrl', 'token']
+const REQUEST_OPTIONS = ['query', 'body', 'files', 'signal', 'onProgress']
+
+function clientOptions(first: ClientOptions | string | URL, second: ClientOptions): ClientOptions {
+  const given = typeof first === 'string' || first instanceof URL ? { apiUrl: String(first) } : first
+
+  // An address under another name, such as `url` or `host`, would send every call to the local node.
+  const [unknown] = [given, second].flatMap((options) => unknownNames(options, CLIENT_OPTIONS))
+  const apiUrl = given.apiUrl === undefined ? second.apiUrl : given.apiUrl
+  if (unknown && apiUrl === undefined)
+    throw new IPFSError(`unknown option \`${unknown}\`; pass the node's address as apiUrl`, 'invalid')
+
+  checked({ ...second, ...given }, CLIENT_OPTIONS)
+  return { apiUrl, token: given.token ?? second.token }
+}
+
 export class Api {
   readonly url: string
   readonly #headers: Record<string, string>
 
-  constructor({ apiUrl = 'http://127.0.0.1:5001', token }: ClientOptions = {}) {
+  constructor(options: ClientOptions | string | URL = {}, others: Omit<ClientOptions, 'apiUrl'> = {}) {
+    const { apiUrl = 'http://127.0.0.1:5001', token } = clientOptions(options, others)
     if (!/^https?:\/\/[^@?#]+$/.test(apiUrl))
       throw new IPFSError('apiUrl must have the form http://HOST:PORT', 'invalid')
     // The error of `fetch` would repeat the token.
@@ -75,6 +93,7 @@ export class Api {
   }
 
   async *#send(route: string, request: AnyRequest = {}): AsyncGenerator<Uint8Array> {
+    checked(request, REQUEST_OPTIONS)
     const failed = (what: string) => (cause: unknown) => {
       request.signal?.throwIfAborted()
       throw cause instanceof IPFSError ? cause : new IPFSError(what, 'connection', undefined, { cause })

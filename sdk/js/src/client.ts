@@ -1,6 +1,7 @@
 /** The common calls, with plain arguments and results. */
 import { type Abortable, Api, type ClientOptions, type Routes, type Schemas, type UploadOptions } from './api.js'
 import { IPFSError } from './errors.js'
+import { asOptions, checked, checkedFor } from './options.js'
 import type { Content, Entry } from './upload.js'
 
 type Query<R extends keyof Routes> = Routes[R]['request'] extends { query?: infer Q }
@@ -52,8 +53,9 @@ export class IPFSClient {
   /** Calls any route. */
   readonly api: Api
 
-  constructor(options?: ClientOptions) {
-    this.api = new Api(options)
+  /** Takes options, or the node's address and then the other options. */
+  constructor(options?: ClientOptions | string | URL, others?: Omit<ClientOptions, 'apiUrl'>) {
+    this.api = new Api(options, others)
   }
 
   /** Adds and pins one file. */
@@ -67,8 +69,9 @@ export class IPFSClient {
   }
 
   /** Adds and pins files and folders; returns those of the top level. */
-  async addAll(files: Entry[], { signal, onProgress, ...options }: AddOptions = {}): Promise<Added[]> {
-    const query = { ...options, 'roots-only': true }
+  async addAll(files: Entry[], options: AddOptions = {}): Promise<Added[]> {
+    const { signal, onProgress, ...rest } = checkedFor('POST /api/v0/add', options, 'onProgress')
+    const query = { ...rest, 'roots-only': true }
     const roots = []
     for await (const { Hash, Name, Size } of this.api.lines('POST /api/v0/add', { query, files, signal, onProgress })) {
       if (Hash) roots.push({ cid: Hash, name: Name, size: Number(Size) })
@@ -77,7 +80,8 @@ export class IPFSClient {
   }
 
   /** Reads a file, or a range of it, piece by piece. */
-  cat(path: string, { signal, ...query }: Query<'POST /api/v0/cat'> = {}): AsyncGenerator<Uint8Array> {
+  cat(path: string, options: Query<'POST /api/v0/cat'> = {}): AsyncGenerator<Uint8Array> {
+    const { signal, ...query } = checkedFor('POST /api/v0/cat', options)
     return this.api.bytes('POST /api/v0/cat', { query: { ...query, arg: [path] }, signal })
   }
 
@@ -89,7 +93,8 @@ export class IPFSClient {
   }
 
   /** Lists a folder, or a file itself. A sharded folder is not sorted by name. */
-  async *ls(path: string, { signal }: Abortable = {}): AsyncGenerator<DirectoryEntry> {
+  async *ls(path: string, options: Abortable = {}): AsyncGenerator<DirectoryEntry> {
+    const { signal } = checked(options)
     const { cid, type, size } = await this.api.call('GET /api/v2/stat', { query: { arg: path }, signal })
     if (type === 'file' || type === 'symlink') {
       yield { cid, name: path.split('/').at(-1) ?? path, type, size: size ?? 0 }
@@ -107,74 +112,86 @@ export class IPFSClient {
   }
 
   /** Fetches content and pins it on this node; returns its CID. */
-  async pin(path: string, { signal, ...query }: Query<'POST /api/v0/pin/add'> = {}): Promise<string> {
+  async pin(path: string, options: Query<'POST /api/v0/pin/add'> = {}): Promise<string> {
+    const { signal, ...query } = checkedFor('POST /api/v0/pin/add', options)
     for await (const { Pins } of this.api.lines('POST /api/v0/pin/add', { query: { ...query, arg: [path] }, signal })) {
       if (Pins?.[0]) return Pins[0]
     }
     throw new IPFSError('the node has named no pin', 'bug')
   }
 
-  async unpin(path: string, { signal }: Abortable = {}): Promise<void> {
+  async unpin(path: string, options: Abortable = {}): Promise<void> {
+    const { signal } = checked(options)
     await this.api.call('POST /api/v0/pin/rm', { query: { arg: [path] }, signal })
   }
 
   /** Points an IPNS name to a path; returns `/ipns/NAME`. */
-  async publish(path: string, { signal, ...query }: Query<'POST /api/v0/name/publish'> = {}): Promise<string> {
+  async publish(path: string, options: Query<'POST /api/v0/name/publish'> = {}): Promise<string> {
+    const { signal, ...query } = checkedFor('POST /api/v0/name/publish', options)
     const { Name } = await this.api.call('POST /api/v0/name/publish', { query: { ...query, arg: path }, signal })
     return `/ipns/${Name}`
   }
 
   /** The `/ipfs/` path to which an IPNS name or a DNSLink points. */
-  async resolve(name: string, { signal, ...query }: Query<'POST /api/v0/name/resolve'> = {}): Promise<string> {
+  async resolve(name: string, options: Query<'POST /api/v0/name/resolve'> = {}): Promise<string> {
+    const { signal, ...query } = checkedFor('POST /api/v0/name/resolve', options)
     return (await this.api.call('POST /api/v0/name/resolve', { query: { ...query, arg: name }, signal })).Path
   }
 
-  async peers({ signal }: Abortable = {}): Promise<Schemas['SwarmPeer'][]> {
+  async peers(options: Abortable = {}): Promise<Schemas['SwarmPeer'][]> {
+    const { signal } = checked(options)
     return (await this.api.call('POST /api/v0/swarm/peers', { query: { verbose: true }, signal })).Peers ?? []
   }
 
   /** The metadata records that match conditions such as `tag=report size>1MiB`. */
   async search(
     conditions: string,
-    { signal, ...query }: Omit<Query<'GET /api/v2/meta/query'>, 'q'> = {},
+    options: Omit<Query<'GET /api/v2/meta/query'>, 'q'> = {},
   ): Promise<Schemas['MetaRecord'][]> {
+    const { signal, ...query } = checkedFor('GET /api/v2/meta/query', options)
     return (await this.api.call('GET /api/v2/meta/query', { query: { ...query, q: conditions }, signal })).records
   }
 
-  clusterStatus({ signal }: Abortable = {}): Promise<Routes['GET /api/v2/cluster/status']['json']> {
+  async clusterStatus(options: Abortable = {}): Promise<Routes['GET /api/v2/cluster/status']['json']> {
+    const { signal } = checked(options)
     return this.api.call('GET /api/v2/cluster/status', { signal })
   }
 
   /** Resolves when the cluster has accepted the pin; its copies follow. */
   async clusterPin(
     cid: string,
-    { signal, ...options }: Omit<Body<'POST /api/v2/cluster/pins'>, 'cids'> & Abortable = {},
+    options: Omit<Body<'POST /api/v2/cluster/pins'>, 'cids'> & Abortable = {},
   ): Promise<void> {
-    await this.api.call('POST /api/v2/cluster/pins', { body: { ...options, cids: [cid] }, signal })
+    const { signal, ...rest } = asOptions(options)
+    await this.api.call('POST /api/v2/cluster/pins', { body: { ...rest, cids: [cid] }, signal })
   }
 
-  async clusterUnpin(cid: string, { signal }: Abortable = {}): Promise<void> {
-    await this.api.call('POST /api/v2/cluster/pins/rm', { body: { cids: [cid] }, signal })
+  async clusterUnpin(cid: string, options: Abortable & { owner?: string | null } = {}): Promise<void> {
+    const { signal, owner } = checked(options, ['signal', 'owner'])
+    await this.api.call('POST /api/v2/cluster/pins/rm', { body: { cids: [cid], owner }, signal })
   }
 
   /** Submits up to 1,000 tasks. Each is accepted or refused on its own, so check `accepted`. */
-  submitTasks(
+  async submitTasks(
     tasks: NonNullable<Body<'POST /api/v2/tasks/batch'>['tasks']>,
-    { signal, ...options }: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
+    options: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
   ): Promise<Schemas['BatchReply']> {
-    return this.api.call('POST /api/v2/tasks/batch', { body: { direct: true, ...options, tasks }, signal })
+    const { signal, ...rest } = asOptions(options)
+    return this.api.call('POST /api/v2/tasks/batch', { body: { direct: true, ...rest, tasks }, signal })
   }
 
   /** Hands a job to the cluster, where it outlives this program. */
-  submitJob(
+  async submitJob(
     job: Body<'POST /api/v2/jobs/submit'>,
-    { signal, ...query }: Query<'POST /api/v2/jobs/submit'> = {},
+    options: Query<'POST /api/v2/jobs/submit'> = {},
   ): Promise<Schemas['JobStatus']> {
+    const { signal, ...query } = checkedFor('POST /api/v2/jobs/submit', options)
     return this.api.call('POST /api/v2/jobs/submit', { body: job, query, signal })
   }
 
   /** Waits, also through elections, until a job has completed, failed or was cancelled. */
-  async waitJob(id: string, { signal }: Abortable = {}): Promise<Schemas['JobStatus']> {
+  async waitJob(id: string, options: Abortable = {}): Promise<Schemas['JobStatus']> {
+    const { signal } = checked(options)
     for (;;) {
       try {
         const job = await this.api.call('GET /api/v2/jobs/status', { query: { id, wait_ms: LONG_POLL_MS }, signal })
@@ -187,12 +204,15 @@ export class IPFSClient {
   }
 
   /** Removes an ended job, and releases its input and results. */
-  async removeJob(id: string, { signal }: Abortable = {}): Promise<void> {
+  async removeJob(id: string, options: Abortable = {}): Promise<void> {
+    const { signal } = checked(options)
     await this.api.call('POST /api/v2/jobs/rm', { query: { id }, signal })
   }
 
   /** Follows the node's events; the first is a `heartbeat`. After that it reconnects by itself, and `missed` marks a gap. */
-  async *events({ topics, after, signal }: EventOptions = {}): AsyncGenerator<Schemas['Event']> {
+  async *events(options: EventOptions = {}): AsyncGenerator<Schemas['Event']> {
+    const { topics, signal } = checked(options, ['topics', 'after', 'signal'])
+    let { after } = options
     let heartbeatMs: number | undefined
     for (;;) {
       const silent = new AbortController()

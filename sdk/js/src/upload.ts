@@ -1,6 +1,7 @@
 /** Sends multipart forms without holding their files in memory. */
 import type { UploadOptions } from './api.js'
 import { IPFSError } from './errors.js'
+import { checked } from './options.js'
 
 /** Text, bytes, a `File`, or a stream such as that of `fs.createReadStream`. */
 export type Content = string | Uint8Array | ArrayBuffer | Blob | AsyncIterable<Uint8Array | string>
@@ -18,7 +19,8 @@ function parts(entries: Entry[], boundary: string): Content[] {
   // The node takes folders depth first.
   const key = ({ path }: Entry) => path.replaceAll('/', '\0')
   const sorted = [...entries].sort((a, b) => Number(key(a) > key(b)) - Number(key(a) < key(b)))
-  const all = sorted.flatMap(({ path, content }) => {
+  const all = sorted.flatMap((entry) => {
+    const { path, content } = checked(entry, ['path', 'content'])
     const data = content === undefined ? '' : content
     if (!(
       typeof data === 'string' ||
@@ -44,8 +46,41 @@ function parts(entries: Entry[], boundary: string): Content[] {
 async function* pieces(content: Content): AsyncGenerator<Uint8Array> {
   if (typeof content === 'string') yield new TextEncoder().encode(content)
   else if (content instanceof Blob) yield* content.stream() as unknown as AsyncIterable<Uint8Array>
-  else if (isStream(content)) for await (const piece of content) yield* pieces(piece)
+  else if (isStream(content)) yield* piecesOfStream(content)
   else yield bytesOf(content)
+}
+
+/** Fails if the file of a stream is written meanwhile. A Blob of a file does that by itself. */
+async function* piecesOfStream(stream: AsyncIterable<Uint8Array | string>): AsyncGenerator<Uint8Array> {
+  // A stream with an `end` may take the finished part of a growing file.
+  const { path, end } = stream as { path?: string; end?: unknown }
+  const before = path && end === Infinity ? await statOf(path) : undefined
+
+  for await (const piece of stream) yield* pieces(piece)
+  if (!path || !before?.isFile()) return
+
+  // After a rename or a removal, the stream has still read the file that it opened.
+  const after = await statOf(path)
+  if (after?.ino === before.ino && (after.size !== before.size || after.mtimeMs !== before.mtimeMs)) {
+    throw new Error(`${path}: the file has changed during the upload; try again when nothing is writing to it`)
+  }
+}
+
+interface Stats {
+  ino: number
+  size: number
+  mtimeMs: number
+  isFile(): boolean
+}
+
+/** An import of Node's module would break bundles for browsers. */
+async function statOf(path: string): Promise<Stats | undefined> {
+  type Files = { stat(path: string): Promise<Stats> }
+  const { process } = globalThis as { process?: { getBuiltinModule?(name: string): Files } }
+  return process
+    ?.getBuiltinModule?.('node:fs/promises')
+    .stat(path)
+    .catch(() => undefined)
 }
 
 /** A stream may yield anything, and `new Uint8Array` would round numbers and take an object for no bytes. */

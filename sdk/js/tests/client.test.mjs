@@ -1,7 +1,7 @@
 // Tests the installed package against daemons. check.sh runs it in an empty project.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { createReadStream, mkdirSync, writeFileSync } from 'node:fs'
+import { appendFileSync, createReadStream, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
@@ -18,6 +18,44 @@ test('the example runs with require', () => {
     env: { API_URL: daemon.url },
   })
   assert.match(String(printed), /^Added content with CID: Qm\w{44}\nRetrieved content: Hello, IPFS!\n$/)
+})
+
+test('an address is used or refused, in any form', async () => {
+  for (const address of [daemon.url, new URL(daemon.url)]) {
+    assert.equal(new IPFSClient(address).api.url, daemon.url)
+  }
+  assert.deepEqual(await new IPFSClient(daemon.url).peers(), [])
+  assert.throws(() => new IPFSClient(daemon.url, { token: 'two words' }), /token/)
+
+  for (const wrong of [{ url: daemon.url }, { host: '127.0.0.1', port: 1 }, [daemon.url], 1, '', null]) {
+    assert.throws(() => new IPFSClient(wrong), { kind: 'invalid' })
+  }
+})
+
+test('no option is ignored in silence', async (t) => {
+  const { mock } = t.mock.method(console, 'warn', () => {})
+  const { cid } = await client.add('options', { cidVersion: 1, pin: false })
+  await client.addAll([{ path: 'file', data: 'text' }], { 'only-hash': true })
+  await client.api.call('GET /api/v2/pins', { limit: 1 })
+  const named = mock.calls.map((call) => call.arguments[0].split('`')[1])
+  assert.deepEqual(named, ['cidVersion', 'data', 'limit'])
+
+  await assert.rejects(client.publish(cid, 'key'), /options must be an object/)
+  await assert.rejects(client.get(cid, 3), /options must be an object/)
+  await assert.rejects(client.peers(AbortSignal.abort()), /options must be an object/)
+})
+
+test('a file that is being written is refused', async () => {
+  const file = join(scratch, 'growing')
+  writeFileSync(file, new Uint8Array(1 << 20))
+  const onProgress = (sent) => sent < 500_000 && appendFileSync(file, 'more')
+
+  const pins = await daemon.run('pin', 'ls')
+  await assert.rejects(client.add(createReadStream(file), { onProgress }), /growing: the file has changed/)
+  assert.equal(await daemon.run('pin', 'ls'), pins)
+
+  const { cid } = await client.add(createReadStream(file, { end: 9 }), { onProgress })
+  assert.equal((await client.get(cid)).length, 10)
 })
 
 test('each form of content has the CID that the command line gives', async () => {
@@ -139,6 +177,9 @@ test('cluster pins, jobs and tasks', async () => {
   const [{ cid }] = await client.addAll([{ path: 'texts/a', content: 'one two three' }])
   await client.clusterPin(cid, { name: 'texts' })
   assert.ok((await daemon.run('cluster', 'pin', 'ls')).includes(cid))
+  await client.clusterPin(cid, { owner: 'app' })
+  await client.clusterUnpin(cid, { owner: 'app' })
+  assert.ok((await daemon.run('cluster', 'pin', 'ls', '--name', 'texts')).includes(cid))
   await client.clusterUnpin(cid)
   assert.ok(!(await daemon.run('cluster', 'pin', 'ls')).includes(cid))
   const job = await client.waitJob((await client.submitJob({ kind: 'word-count', over: cid, chunk: 1 })).id)
