@@ -17,7 +17,7 @@ use std::{
 
 use crate::batches;
 use crate::common::{
-    Daemon, JSON, Start, binary, eventually, http, loudly, text_at, until, with_role,
+    Daemon, JSON, Start, binary, eventually, http, loudly, program, text_at, until, with_role,
 };
 use ipfs_kit::{
     cluster::state::{FEATURE_LEVEL, KvTables, StateReader},
@@ -26,7 +26,7 @@ use ipfs_kit::{
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-pub const RELEASES: [&str; 3] = ["7db4378", "da14d0b", "761b6a5"];
+pub const RELEASES: [&str; 4] = ["7db4378", "da14d0b", "761b6a5", "cc6e131"];
 
 /// The ports in the members' stored addresses.
 const PORTS: [(&str, u16); 4] = [("m1", 24101), ("m2", 24102), ("m3", 24103), ("w1", 24104)];
@@ -418,6 +418,8 @@ fn name_moves(member: &Daemon, key: &Value, cid: &str) {
 struct Mixed {
     dir: tempfile::TempDir,
     released: String,
+    /// Environment variables of every node.
+    settings: Vec<(&'static str, &'static str)>,
     /// The first listen address of each node: after a restart of all, they dial each other there.
     swarm: RefCell<BTreeMap<String, String>>,
 }
@@ -432,8 +434,15 @@ impl Mixed {
         Some(Mixed {
             dir: tempfile::tempdir().unwrap(),
             released,
+            settings: Vec::new(),
             swarm: RefCell::default(),
         })
+    }
+
+    /// Whether the release has private clusters. Spread pins and reclaiming came with them.
+    fn has_privacy(&self) -> bool {
+        let shown = program(&self.released).args(["config", "show"]).output();
+        String::from_utf8_lossy(&shown.unwrap().stdout).contains("cluster.private")
     }
 
     /// Starts a node of the old or the current build; it joins with `join` unless it is a member.
@@ -453,6 +462,7 @@ impl Mixed {
         let plain = Start {
             namespace: "mixed",
             program,
+            env: self.settings.clone(),
             swarm: &swarm,
             ..Start::default()
         };
@@ -723,6 +733,10 @@ fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
 #[test]
 fn a_cluster_of_two_builds_gives_the_old_one_no_private_work() {
     let Some(mixed) = Mixed::new() else { return };
+    if mixed.has_privacy() {
+        return loudly("SKIPPED: the refusal of a worker without privacy, which this release has");
+    }
+
     let master = mixed.start("master", false, None);
     master.ok(&["cluster", "init"]);
     let worker = mixed.start("worker", true, Some((&master, "worker")));

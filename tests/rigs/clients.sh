@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks that programs for a release's Python client, JavaScript client and MCP tools still work: today's have all that
 # it had, and its clients pass their own tests against IPFS_KIT_BIN. Their sources come from this repository's history.
-#   clients.sh COMMIT [python] [javascript] [mcp]    all by default; FULL=1 adds the slow tests
+#   clients.sh COMMIT [python] [javascript] [mcp]    all by default; FULL=1 adds the slow tests, and COMPARE_ONLY=1 runs none
 # shellcheck source=tests/rigs/lib.sh disable=SC2317,SC2329 # `check` calls the functions
 . "$(dirname "$0")/lib.sh"
 RELEASE=${1:?usage: clients.sh COMMIT [python] [javascript] [mcp]}
@@ -75,12 +75,12 @@ for part in "$@"; do
   python)
     bash "$ROOT/tests/interop/venv.sh" ../../sdk/python "$TOOLS/python-sdk" || exit 1
     check "Python has the released names, signatures and types" compare sdk/python "$PYTHON" "$HERE/describe_python.py"
-    check "the released Python client works" released_python_works
+    [ -n "${COMPARE_ONLY:-}" ] || check "the released Python client works" released_python_works
     ;;
   javascript)
     [ -x "$TSC" ] || npm ci --prefix "$ROOT/sdk/js" --no-audit --no-fund --loglevel=error || exit 1
     check "JavaScript has the released names, signatures and types" compare sdk/js node "$HERE/describe_js.mjs"
-    check "the released JavaScript client works" released_javascript_works
+    [ -n "${COMPARE_ONLY:-}" ] || check "the released JavaScript client works" released_javascript_works
     ;;
   mcp)
     bash "$ROOT/tests/interop/venv.sh" mcp "$TOOLS/mcp" || exit 1

@@ -50,8 +50,10 @@ fi
 export IPFS_KIT_RELEASED
 tests=(a_cluster_of_two_builds)
 [ "$RELEASE" != $FIRST ] || tests+=(a_cluster_with_the_first_release)
-if "$IPFS_KIT_RELEASED" job retry --help >/dev/null 2>&1; then tests+=(jobs_of_a_released_build); fi
-if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1; then tests+=(versions_of_a_released_build a_released_worker_passes); fi
+# These try the migrations from the release that had jobs and models, but could not remove them.
+if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1 && ! "$IPFS_KIT_RELEASED" model rm --help >/dev/null 2>&1; then
+  tests+=(jobs_of_a_released_build versions_of_a_released_build a_released_worker_passes)
+fi
 listed=$(cargo test --locked --test integration -- --list)
 for name in "${tests[@]}"; do [[ $listed == *"$name"* ]] || { echo "FAIL  no test matches $name"; exit 1; }; done
 cargo test --locked --test integration -- --nocapture "${tests[@]}"

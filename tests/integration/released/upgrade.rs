@@ -1,11 +1,14 @@
 //! A cluster of a release is upgraded member by member, masters first. Users store pins, dataset
 //! versions and detached jobs through members of both builds, and after each step every member must
-//! show all of them.
+//! show all of them, and a new leecher must read them.
+
+mod spread;
 
 use std::{fs, process::Output};
 
 use serde_json::{Value, json};
 
+use self::spread::Spread;
 use super::{Mixed, eventually_includes, has_current_level, includes, stop, voters};
 use crate::common::{Daemon, Start, binary_path, loudly, program, with_role};
 
@@ -36,7 +39,8 @@ impl Member {
         stop(&mut self.daemon);
 
         let swarm = mixed.swarm.borrow()[self.name].clone();
-        let env = vec![("IPFS_KIT_TASKS_LABELS", self.name)];
+        let mut env = mixed.settings.clone();
+        env.push(("IPFS_KIT_TASKS_LABELS", self.name));
         let start = Start {
             namespace: "mixed",
             swarm: &swarm,
@@ -55,7 +59,7 @@ impl Member {
                     .iter()
                     .filter(|worker| worker["state"] == "alive")
                     .count();
-                status["leader"].is_string() && voters(3)(status) && workers == 2
+                status["leader"].is_string() && voters(3)(status) && workers == 3
             });
     }
 
@@ -118,6 +122,8 @@ struct Stored {
     jobs: Vec<Value>,
     /// Paths, and the bytes that they lead to.
     files: Vec<(String, Vec<u8>)>,
+    /// `None` for a release without spread pins.
+    spread: Option<Spread>,
 }
 
 impl Stored {
@@ -249,6 +255,10 @@ impl Stored {
     }
 
     fn check(&self, members: &[Member]) {
+        if let Some(spread) = &self.spread {
+            spread.check(members);
+        }
+
         for member in members {
             member.shows("cluster pin ls --name kept/*", &json!({"pins": self.pins}));
             member.shows("dataset log weather", &json!({"versions": self.versions}));
@@ -258,13 +268,29 @@ impl Stored {
         }
     }
 
+    /// Reads everything through a new leecher. A member would keep what it reads, and so hide a
+    /// later loss.
+    fn read_back(&self, mixed: &Mixed, master: &Member) {
+        let reader = Member::released(mixed, "reader", Some((&master.daemon, "leecher")));
+        reader.shows("dataset log weather", &json!({"versions": self.versions}));
+        self.read_through(&reader);
+
+        fs::remove_dir_all(reader.daemon.stop()).unwrap();
+        mixed.swarm.borrow_mut().remove(reader.name);
+    }
+
     fn read_through(&self, member: &Member) {
+        if let Some(spread) = &self.spread {
+            spread.read_through(member);
+        }
+
         for (path, bytes) in &self.files {
             assert_eq!(&member.ok(&format!("cat {path}")), bytes, "{path}");
         }
 
-        for (alias, number) in [("first", 1), ("best", self.versions.len())] {
-            let folder = format!("{alias}-of-{}", member.name);
+        let aliases = [("first", 1), ("best", self.versions.len())];
+        for (alias, number) in aliases.into_iter().take(self.versions.len()) {
+            let folder = format!("{alias}-of-{}", member.daemon.peer);
             member.ok(&format!("dataset pull weather@{alias} -o {folder}"));
             let note =
                 fs::read_to_string(member.daemon.repo.with_file_name(folder).join("note")).unwrap();
@@ -275,7 +301,9 @@ impl Stored {
 
 #[test]
 fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
-    let Some(mixed) = Mixed::new() else { return };
+    let Some(mut mixed) = Mixed::new() else {
+        return;
+    };
     if !program(&mixed.released)
         .args(["dataset", "--help"])
         .output()
@@ -286,18 +314,25 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
         return loudly("SKIPPED: this release has no named pins, datasets or detached jobs");
     }
 
+    let has_privacy = mixed.has_privacy();
+    if has_privacy {
+        mixed.settings.extend(spread::SETTINGS);
+    }
+
     let mut members = vec![Member::released(&mixed, "m1", None)];
-    members[0].ok("cluster init");
+    // Six daemons that copy parts can starve the leader of a small machine.
+    members[0].ok("cluster init --timing wan");
     for (name, role) in [
         ("m2", "master"),
         ("m3", "master"),
         ("w1", "worker"),
         ("w2", "worker"),
+        ("w3", "worker"),
     ] {
         let member = Member::released(&mixed, name, Some((&members[0].daemon, role)));
         members.push(member);
     }
-    let [m1, m2, m3, w1, w2] = [0, 1, 2, 3, 4];
+    let [m1, m2, m3, w1, w2, w3] = [0, 1, 2, 3, 4, 5];
     members[m1].wait_for_all();
     let has_features = |status: &Value| status["feature_level"].as_u64() >= Some(FIRST_LEVEL);
     let old_level = members[m1]
@@ -305,18 +340,30 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
         .status_when("it has the release's level", has_features)["feature_level"]
         .take();
 
+    let mut stored = Stored {
+        spread: has_privacy.then(|| Spread::new(&members[m1])),
+        ..Stored::default()
+    };
+
     // This job waits through the whole upgrade, for the label of the last member.
-    let mut stored = Stored::default();
     let input = stored.add(&members[w1], "waiting");
     let waiting = members[w1].json(&format!(
         "job run word-count --over {input} --chunk 1 --needs w2 --detach"
     ));
     let mut step = |members: &[Member], writers: &[usize]| {
+        // Before the next push, which would send lost blocks again.
+        if !stored.versions.is_empty() {
+            stored.read_back(&mixed, &members[m1]);
+        }
+
         for writer in writers {
             if !stored.versions.is_empty() {
                 stored.check(members);
             }
             stored.write_through(&members[*writer]);
+            if let Some(spread) = &mut stored.spread {
+                spread.replace_through(&members[*writer], members);
+            }
         }
         stored.check(members);
     };
@@ -343,7 +390,10 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     step(&members, &[w1]);
 
     members[w1].upgrade(&mixed);
-    step(&members, &[w1, w2]);
+    step(&members, &[w1]);
+
+    members[w3].upgrade(&mixed);
+    step(&members, &[w2]);
     members[w2].shows(
         &format!("job status {}", text(&waiting, "id")),
         &json!({"ended_ms": null}),

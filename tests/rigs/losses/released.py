@@ -30,7 +30,9 @@ def reading_and_checking_leave_the_objects_of_a_release_unchanged(s3: Bucket) ->
     node.start().ok("pin verify")
     node.is_sound(*packs)
     after = s3.contents(node.folder)
-    after.pop(f"{node.folder}/owner", None)
+    # The first release with tiers wrote no such object.
+    if (owner := f"{node.folder}/owner") not in before:
+        after.pop(owner, None)
     assert after == before
 
 
