@@ -18,18 +18,29 @@ pub(crate) struct CheckedFile {
     file: File,
     /// `None` for a pipe or a device.
     stamp: Option<Stamp>,
+    /// Whether the file may be appended to meanwhile, like a log.
+    may_grow: bool,
     /// The length and the checksum of each read.
     pieces: Vec<(usize, u32)>,
 }
 
+#[derive(PartialEq)]
+enum SecondRead {
+    Same,
+    Differs,
+    OutOfTime,
+}
+
 impl CheckedFile {
     /// `listed` is the file's stamp in an earlier scan, since which it must not have been written.
+    /// Without one, the file may grow.
     pub fn new(file: File, listed: Option<Stamp>) -> io::Result<CheckedFile> {
         let meta = file.metadata()?;
         let stamp = meta.is_file().then(|| Stamp::of(&meta));
         Ok(CheckedFile {
             file,
             stamp: listed.or(stamp),
+            may_grow: listed.is_none(),
             pieces: Vec::new(),
         })
     }
@@ -42,14 +53,12 @@ impl CheckedFile {
 
         // The ctime is not compared, because a new hard link changes it too.
         let after = Stamp::of(&self.file.metadata()?);
-        if (after.size, after.mtime_ns) != (before.size, before.mtime_ns) {
-            return Err(changed());
-        }
-
-        if self.may_hide_writes(&after) && !self.reads_the_same()? {
-            return Err(changed());
-        }
-        Ok(())
+        let is_intact = if (after.size, after.mtime_ns) == (before.size, before.mtime_ns) {
+            !self.may_hide_writes(&after) || self.read_again()? != SecondRead::Differs
+        } else {
+            self.may_grow && after.size > before.size && self.read_again()? == SecondRead::Same
+        };
+        if is_intact { Ok(()) } else { Err(changed()) }
     }
 
     /// Whether a write between two reads may have left the times as they were: one through a memory
@@ -62,21 +71,25 @@ impl CheckedFile {
             && (stamp.may_be_dirty(time::unix_ms()) || platform::is_in_memory(&self.file))
     }
 
-    fn reads_the_same(&self) -> io::Result<bool> {
+    fn read_again(&self) -> io::Result<SecondRead> {
         let deadline = time::now() + REREAD_TIME;
         let longest = self.pieces.iter().map(|(length, _)| *length).max();
         let mut buffer = vec![0; longest.unwrap_or(0)];
 
         let mut offset = 0;
-        for &(length, checksum) in self.pieces.iter().take_while(|_| time::now() < deadline) {
+        for &(length, checksum) in &self.pieces {
+            if time::now() >= deadline {
+                return Ok(SecondRead::OutOfTime);
+            }
+
             let piece = &mut buffer[..length];
             match self.file.read_exact_at(piece, offset) {
                 Ok(()) if crc32fast::hash(piece) == checksum => offset += length as u64,
                 Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
-                _ => return Ok(false),
+                _ => return Ok(SecondRead::Differs),
             }
         }
-        Ok(true)
+        Ok(SecondRead::Same)
     }
 
     /// Appends up to `limit` bytes to `piece`, and returns their number. Unlike [`Read`], it does
@@ -107,4 +120,24 @@ pub(super) fn changed() -> io::Error {
         io::ErrorKind::InvalidInput,
         "the file has changed during the upload; try again when nothing is writing to it",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_add_takes_a_file_that_has_merely_grown() {
+        for (is_listed, offset, is_taken) in [(false, 4, true), (false, 3, false), (true, 4, false)]
+        {
+            let log = tempfile::tempfile().unwrap();
+            log.write_all_at(b"one\n", 0).unwrap();
+            let listed = is_listed.then(|| Stamp::of(&log.metadata().unwrap()));
+            let mut file = CheckedFile::new(log.try_clone().unwrap(), listed).unwrap();
+            file.read_piece(&mut Vec::new(), 100).unwrap();
+
+            log.write_all_at(b"two\n", offset).unwrap();
+            assert_eq!(file.verify().is_ok(), is_taken, "{is_listed}, {offset}");
+        }
+    }
 }
