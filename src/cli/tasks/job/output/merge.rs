@@ -18,6 +18,7 @@ use crate::{
     base::{
         Cid, Codec,
         cid::{Hash, Multihash},
+        platform::{self, WriteBack},
     },
     cli::{
         content::pull::record::{Item, Items, Stamp},
@@ -277,7 +278,11 @@ fn entries(root: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
 /// Whether `path` has the type and the content of `item`.
 fn matches(path: &Path, item: &Item) -> bool {
     let stamp = path.symlink_metadata().map(|found| Stamp::of(&found));
-    stamp.is_ok_and(|stamp| item.stamp == Some(stamp))
+
+    // On tmpfs, a write through a memory map may leave the stamp as it was.
+    let is_untouched = stamp.is_ok_and(|stamp| item.stamp == Some(stamp))
+        && platform::write_back_of(path) != WriteBack::Never;
+    is_untouched
         || describe(path)
             .is_ok_and(|found| found.node.kind == item.node.kind && found.node.cid == item.node.cid)
 }
