@@ -46,8 +46,13 @@ impl PinnedFiles {
         let workers = ["w0", "w1"].map(|name| worker(&master, name, env));
         let outsider = source(&[&master, &workers[0], &workers[1]]);
 
+        // The first files may move from one worker to the other, which leaves them on both.
+        let each_has_own_blocks = || {
+            let [first, second] = workers.each_ref().map(stored);
+            (&first - &second).len().min((&second - &first).len()) >= 15
+        };
         let mut files = Vec::new();
-        while workers.iter().any(|worker| disk(worker) < 2 << 20) {
+        while !each_has_own_blocks() {
             for _ in 0..4 {
                 let path = folder.join("file");
                 fs::write(&path, data(files.len() as u8, 1)).unwrap();
