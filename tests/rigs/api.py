@@ -1,14 +1,16 @@
 #!/usr/bin/env python3
-"""api.py OLD NEW: what a program written for OLD misses in NEW, two descriptions by `rustdoc --output-format json`.
+"""api.py OLD NEW: what a program written for OLD misses in NEW, two folders with the output of
+`rustdoc --output-format json` for each crate of the workspace.
 
-Items may move and be renamed as long as the old names lead there, by `pub use` or a type alias. Compared are
-signatures, fields, variants, methods and implemented traits. Exit status 1 when ACCEPTED does not cover all.
+Items may move, also to other crates, and be renamed as long as the old names lead there, by `pub use` or a type alias.
+Compared are signatures, fields, variants, methods and implemented traits. Exit status 1 when ACCEPTED does not cover all.
 cargo-semver-checks cannot replace this: it does not compare the types of fields and parameters, and exempts hidden items.
 """
 import json, sys
 
+from rustdoc import Workspace
+
 NEW = "is new where all had to be named"
-FORMAT = 57  # of the JSON; rustdoc-types says what changes with the next one
 
 # What may grow: public by accident, and not meant for users, as the documentation of each says. The next major
 # version makes these private and empties this list.
@@ -26,15 +28,12 @@ def kind_of(item):
 
 
 class Crate:
-    def __init__(self, file):
-        with open(file) as text:
-            crate = json.load(text)
-        if crate["format_version"] != FORMAT:
-            sys.exit(f"{file} has format {crate['format_version']}, and this reads {FORMAT}")
-        self.index, self.summaries = crate["index"], crate["paths"]
-        self.items = {}  # by public path; None is an item of another crate
+    def __init__(self, folder):
+        workspace = Workspace(folder, "ipfs_kit")
+        self.index, self.foreign = workspace.index, workspace.foreign
+        self.items = {}  # by public path; None is an item of a dependency
         self.names = {}  # of items in types, by id; the same in both crates
-        self.walk(self.item(crate["root"]), "", ())
+        self.walk(self.item(workspace.root), "", ())
 
     def item(self, id):
         return self.index.get(str(id))
@@ -70,9 +69,7 @@ class Crate:
         if not isinstance(part, dict):
             return part
         if "id" in part and "path" in part:
-            # An item that this crate hides has no summary.
-            summary = self.summaries.get(str(part["id"]), {"crate_id": 0})
-            private = "private" if summary["crate_id"] == 0 else "::".join(summary["path"])
+            private = self.foreign.get(part["id"], "private")
             return [self.names.get(part["id"], private), self.plain(part.get("args"))]
         # An `impl Trait` is a parameter that is called by its own text.
         left_out = ("lifetime", "name") if "'is_synthetic': True" in str(part.get("kind")) else ("lifetime",)
@@ -91,7 +88,10 @@ class Comparison:
         for path, was in sorted(old.items.items(), key=lambda pair: (pair[0].count("::"), pair[0])):
             if path not in new.items:
                 self.miss(path, "is gone")
-            elif was and (now := new.items[path]):
+            elif was and not new.items[path]:
+                self.miss(path, "is now an item of a crate that is not described")
+            elif was:
+                now = new.items[path]
                 if kind_of(was)[0] != "type_alias" and kind_of(now)[0] == "type_alias":
                     now = new.behind(now) or now
                     shape = kind_of(was)[1].get("kind")

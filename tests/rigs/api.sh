@@ -10,9 +10,9 @@ INSPECTOR=$PWD/tests/rigs/inspect.sh
 rm -rf "$HERE" && mkdir -p "$HERE"
 
 described() { # described NAME FLAG…: writes the public API of the package in the current folder as JSON
-  "$INSPECTOR" docs "$HERE" -Z unstable-options --output-format json --cap-lints allow "${@:2}"
-  mv "$HERE/ipfs_kit.json" "$HERE/$1.json"
+  "$INSPECTOR" docs "$HERE/$1" -Z unstable-options --output-format json --cap-lints allow "${@:2}"
 }
+tests/rigs/api_test.py
 # Old names are hidden.
 described today --document-hidden-items
 
@@ -25,7 +25,7 @@ for release in "${@:?usage: api.sh COMMIT…}"; do
   IPFS_KIT_RELEASED= tests/rigs/released.sh "$release" source
   old=$TARGET/released/$release
   (cd "$old/source" && CARGO_TARGET_DIR=$old/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 described "$release")
-  python3 tests/rigs/api.py "$HERE/$release.json" "$HERE/today.json"
+  python3 tests/rigs/api.py "$HERE/$release" "$HERE/today"
   for example in "$old"/source/examples/*.rs; do
     rustc --edition 2024 -A deprecated --emit metadata --out-dir "$HERE" -L "dependency=$TARGET/debug/deps" \
       "${libraries[@]}" "$example"
