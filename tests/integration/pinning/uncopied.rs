@@ -29,6 +29,14 @@ fn await_copies(master: &Daemon) {
     });
 }
 
+/// Until a member has reported its copies, its removal is refused for another reason.
+fn assert_stays_for(master: &Daemon, member: &Daemon, reason: &str) {
+    until("the refusal names the reason", || {
+        let refusal = master.fails(&["cluster", "remove", &member.peer]);
+        refusal.contains(reason)
+    });
+}
+
 /// Two workers that share the only copies of some pinned files.
 struct PinnedFiles {
     master: Daemon,
@@ -121,8 +129,10 @@ fn reclaiming_waits_for_a_folder_of_unpinned_files() {
     cluster.workers.iter().for_each(await_reclaiming);
     cluster.assert_nothing_lost();
 
-    master.json_line(RESUME_COPIES);
     let bystander = &cluster.workers[cluster.bystander(&root)];
+    assert_stays_for(master, bystander, &root);
+
+    master.json_line(RESUME_COPIES);
     until("the old copies go", || disk(bystander) < 1 << 20);
     cluster.assert_nothing_lost();
 
@@ -175,18 +185,21 @@ fn nothing_is_deleted_while_the_links_of_a_pin_are_on_a_stopped_member() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let builder = worker(&master, "builder", &[]);
-    let file = add(&master, noise(1, 300_000));
+    let keeper = worker(&master, "keeper", &[]);
+    let file = add(&keeper, noise(1, 300_000));
     builder.ok(&["files", "cp", &format!("/ipfs/{file}"), "/file"]);
     let root = text(&builder.json_line("files stat /")["cid"]);
 
     let peer = builder.peer.clone();
     let repo = builder.stop();
     master.json_line(&format!("cluster pin add {root}"));
-    let refusal = master.fails_line("repo gc");
+    let refusal = keeper.fails_line("repo gc");
     assert!(
         refusal.contains(&root) && refusal.contains(&peer),
         "{refusal}"
     );
+
+    assert_stays_for(&master, &keeper, &peer);
 
     let is_paused = || {
         let alerts = master
@@ -197,7 +210,7 @@ fn nothing_is_deleted_while_the_links_of_a_pin_are_on_a_stopped_member() {
     until("the alert opens", is_paused);
     let _builder = lone(&repo, &[]);
     until("the alert closes", || !is_paused());
-    assert!(survives_gc(&master, &file));
+    assert!(survives_gc(&keeper, &file));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Obstacle, sources::Sources, trace::Traces};
 use crate::base::{Cid, PeerId};
+use crate::cluster::link::space_messages::Needed;
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::ClusterError;
 use crate::cluster::pins::{PinTracker, status::pin_with};
@@ -45,6 +46,12 @@ async fn dependent_root(
         return Ok(None);
     }
 
+    // The leader's own traces outlast this call, so they do the slow searches for lost blocks.
+    if let Needed::Unknown(reason) = tracker.needed(Vec::new()).await? {
+        return Err(Obstacle::Paused(reason));
+    }
+    let lost = tracker.progress.needed.absent_blocks().await;
+
     let departed = tracker.progress.departures(boot_ms()).clone();
     let mut staying = Sources::new(tracker, |member| {
         !peers.contains(&member.peer) && !departed.contains_key(&member.node)
@@ -58,11 +65,17 @@ async fn dependent_root(
         }
 
         let missing = tracker.read_links(&mut staying, &lookups, traces).await?;
+        let mut unread = Vec::new();
         for (lookup, children) in leaving.read(&missing).await {
             if children.is_some() {
                 return Ok(Some(lookup.root));
             }
-            traces.absent(&lookup);
+            if lookup.is_leaf || lost.contains(&lookup.cid) {
+                traces.absent(&lookup);
+            } else {
+                unread.push(lookup);
+            }
         }
+        tracker.search_links(&staying, unread, traces).await?;
     }
 }

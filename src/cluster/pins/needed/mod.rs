@@ -71,6 +71,8 @@ enum Obstacle {
     Unfinished(Cid),
     #[error("the leader is still finding out which pins have no copy; try again later")]
     Unreported,
+    #[error("{0}")]
+    Paused(String),
     #[error(transparent)]
     Failed(#[from] ClusterError),
 }
@@ -93,6 +95,10 @@ struct Traced {
 impl NeededBlocks {
     pub fn obstacle(&self) -> Option<String> {
         self.obstacle.lock().clone()
+    }
+
+    async fn absent_blocks(&self) -> HashSet<Cid> {
+        self.traced.lock().await.traces.absent_blocks()
     }
 }
 
@@ -170,20 +176,30 @@ impl PinTracker {
             }
 
             let missing = self.read_links(&mut sources, &lookups, traces).await?;
-
-            // A block that no member has may be on its way from a leecher or an outside peer.
-            let (absent, unsearched): (Vec<_>, Vec<_>) =
-                missing.into_iter().partition(|lookup| lookup.was_searched);
-            traces.searched(sources::search(self, unsearched).await?);
-
-            for lookup in absent {
-                if let Some(member) = sources.silent() {
-                    let pin = pin_with(self, lookup.root)?;
-                    return Err(Obstacle::Silent { pin, member });
-                }
-                traces.absent(&lookup);
-            }
+            self.search_links(&sources, missing, traces).await?;
         }
+    }
+
+    /// Searches the network for blocks that `sources` lack: they may be on their way from a leecher
+    /// or an outside peer. After that, a block counts as absent only if every source has answered.
+    async fn search_links(
+        &self,
+        sources: &Sources<'_>,
+        missing: Vec<Lookup>,
+        traces: &mut Traces,
+    ) -> Result<(), Obstacle> {
+        let (absent, unsearched): (Vec<_>, Vec<_>) =
+            missing.into_iter().partition(|lookup| lookup.was_searched);
+        traces.searched(sources::search(self, unsearched).await?);
+
+        for lookup in absent {
+            if let Some(member) = sources.silent() {
+                let pin = pin_with(self, lookup.root)?;
+                return Err(Obstacle::Silent { pin, member });
+            }
+            traces.absent(&lookup);
+        }
+        Ok(())
     }
 
     /// The roots without a copy. A new leader waits for the holders' reports first.

@@ -19,6 +19,8 @@ const LOOKUP_WEIGHT: usize = 16;
 pub struct Lookup {
     pub root: Cid,
     pub cid: Cid,
+    /// Whether the block is known to have no links.
+    pub is_leaf: bool,
     /// The links that belong to the root: all, except in the node above a part.
     first: u32,
     count: u32,
@@ -47,6 +49,7 @@ impl Trace {
             self.pending.push(Lookup {
                 root,
                 cid: child.cid,
+                is_leaf: child.is_leaf,
                 first: 0,
                 count: u32::MAX,
                 was_searched: false,
@@ -88,6 +91,11 @@ impl Traces {
     /// The known blocks of each root.
     pub fn blocks(&self) -> Vec<&HashSet<Fingerprint>> {
         self.by_root.values().map(|trace| &trace.blocks).collect()
+    }
+
+    pub fn absent_blocks(&self) -> HashSet<Cid> {
+        let lookups = self.by_root.values().flat_map(|trace| &trace.absent);
+        lookups.map(|lookup| lookup.cid).collect()
     }
 
     pub fn pending(&self) -> impl Iterator<Item = Lookup> {
