@@ -57,18 +57,18 @@ enum Obstacle {
          {member}, which does not answer or runs an earlier release: start or upgrade that member, \
          or run `ipfs-kit cluster remove {member}` or `ipfs-kit cluster pin rm {pin}`"
     )]
-    Silent { pin: Cid, member: PeerId },
+    Silent { pin: Box<Cid>, member: PeerId },
     #[error(
         "the pins without a complete copy, such as {0}, are too many or too large to tell which \
          blocks they need: wait for their copies, or remove them; \
          `ipfs-kit cluster pin ls --state unavailable` lists them"
     )]
-    TooLarge(Cid),
+    TooLarge(Box<Cid>),
     #[error(
         "the pin {0} has no complete copy, and the leader is still reading which blocks it needs; \
          try again later"
     )]
-    Unfinished(Cid),
+    Unfinished(Box<Cid>),
     #[error("the leader is still finding out which pins have no copy; try again later")]
     Unreported,
     #[error("{0}")]
@@ -194,7 +194,7 @@ impl PinTracker {
 
         for lookup in absent {
             if let Some(member) = sources.silent() {
-                let pin = pin_with(self, lookup.root)?;
+                let pin = pin_with(self, lookup.root)?.into();
                 return Err(Obstacle::Silent { pin, member });
             }
             traces.absent(&lookup);
@@ -215,7 +215,7 @@ impl PinTracker {
 
     fn next_lookups(&self, traces: &Traces) -> Result<Vec<Lookup>, Obstacle> {
         match traces.largest_if_over(MAX_BLOCKS) {
-            Some(root) => Err(Obstacle::TooLarge(pin_with(self, root)?)),
+            Some(root) => Err(Obstacle::TooLarge(pin_with(self, root)?.into())),
             None => Ok(traces.pending().take(sources::BATCH_BLOCKS).collect()),
         }
     }
@@ -265,7 +265,7 @@ impl PinTracker {
     /// The obstacle after a timeout.
     fn unfinished(&self, traces: &Traces) -> Result<Obstacle, ClusterError> {
         Ok(match traces.pending().next() {
-            Some(lookup) => Obstacle::Unfinished(pin_with(self, lookup.root)?),
+            Some(lookup) => Obstacle::Unfinished(pin_with(self, lookup.root)?.into()),
             None => Obstacle::Unreported,
         })
     }

@@ -43,7 +43,7 @@ pub(super) async fn roots(tracker: &PinTracker) -> Result<HashSet<Cid>, Obstacle
                 return Err(Obstacle::Unreported);
             }
             if roots.len() >= MAX_PINS {
-                return Err(Obstacle::TooLarge(pin_with(tracker, pin.cid)?));
+                return Err(Obstacle::TooLarge(pin_with(tracker, pin.cid)?.into()));
             }
             roots.insert(pin.cid);
         }
