@@ -234,6 +234,10 @@ def projects() -> None:
     uv(node, "lock --project all --upgrade-package greeting==2")
     assert result(node, program) == "public 2"
 
+    write("list/requirements.txt", "greeting\n")
+    write("list/uv.toml", f'index = [{{url = "{team}"}}]\n')
+    assert result(node, "./greet --requirements list/requirements.txt") == "team 3"
+
     # A project's overrides do not apply to its scripts, but its indexes do.
     script("q/x.py", "")
     write("q/pyproject.toml", f'{project}[tool.uv]\noverride-dependencies = ["greeting==1"]\nindex = [{{url = "{team}"}}]\n')

@@ -233,6 +233,7 @@ fn settings_folder(declarations: &[Declaration]) -> Result<PathBuf, Failure> {
                 return Ok(declaration.folder().into());
             }
             Format::Project | Format::Script => declaration.folder(),
+            Format::List if uses_own_settings(declaration, &working) => declaration.folder(),
             Format::List => &working,
         };
         found.extend(uv_settings::nearest(folder).map(|file| (folder.to_owned(), file)));
@@ -247,6 +248,14 @@ fn settings_folder(declarations: &[Declaration]) -> Result<PathBuf, Failure> {
         [(folder, _), ..] => Ok(folder.clone()),
         [] => Ok(working),
     }
+}
+
+/// Whether a list has settings right beside it, and the working folder has none. Folders above the
+/// list do not count, since it may be a temporary file below a folder that all users share.
+fn uses_own_settings(list: &Declaration, working: &Path) -> bool {
+    let own = uv_settings::nearest(list.folder());
+    own.is_some_and(|file| file.parent() == Some(list.folder()))
+        && uv_settings::nearest(working).is_none()
 }
 
 fn cannot_combine(reason: &str) -> Failure {
