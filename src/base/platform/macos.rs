@@ -166,6 +166,18 @@ pub(crate) fn check_broker() -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
 }
 
+pub(crate) enum OverwriteWatch {}
+
+impl OverwriteWatch {
+    pub fn new(_folders: impl IntoIterator<Item = PathBuf>) -> io::Result<Self> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
+    }
+
+    pub fn was_overwritten(&self, _file: &Path) -> io::Result<Option<bool>> {
+        match *self {}
+    }
+}
+
 pub(crate) enum Broker {}
 
 pub(crate) fn spawn_brokered(

@@ -6,7 +6,7 @@
 //! links. It writes a [`Report`] in JSON to standard output.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     fs::{self, File},
     io::{self, Read, Seek, Write},
@@ -24,7 +24,7 @@ use super::{
     folder,
     supervisor::{End, Job},
 };
-use crate::base::platform;
+use crate::base::platform::{self, OverwriteWatch};
 
 /// The first argument of a launcher; the second is its [`Job`] in JSON.
 pub const ARGUMENT: &str = "launch-task";
@@ -60,18 +60,21 @@ pub fn main(job: &Job) -> ExitCode {
 }
 
 fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
+    // The sandbox allows no new watches. No program has run yet, so `output` has no links.
+    let files = job.each.as_deref().map(files).transpose()?;
+    let watch = files.as_deref().and_then(|files| watch_results(files).ok());
     if let Some(sandbox) = &job.sandbox {
         sandbox.enter()?;
     }
 
     let env: Environment = serde_json::from_str(&std::env::var(ENVIRONMENT)?)?;
-    let Some(shared) = &job.each else {
+    let Some(files) = files else {
         return Ok(run(job, command(job, None).envs(&env).stdout(io::stderr())).into());
     };
 
     let mut printed = Vec::new();
-    for file in files(shared)? {
-        let end = run_on(job, &env, &file, &mut printed);
+    for file in files {
+        let end = run_on(job, &env, &file, watch.as_ref(), &mut printed);
         if let Some(report) = failure(&file, end) {
             return Ok(report);
         }
@@ -122,12 +125,39 @@ fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Creates and watches the folders for the results of these files.
+fn watch_results(files: &[PathBuf]) -> io::Result<OverwriteWatch> {
+    let folders: BTreeSet<PathBuf> = files
+        .iter()
+        .map(|file| result_of(file).with_file_name(""))
+        .collect();
+    folders.iter().try_for_each(fs::create_dir_all)?;
+    OverwriteWatch::new(folders)
+}
+
+/// Whether the program has written to `/dev/stdout`, and then printed over that. Opening the path
+/// gives a second position in the same file.
+fn has_printed_over(stdout: &Path, watch: Option<&OverwriteWatch>) -> io::Result<bool> {
+    if let Some(watch) = watch
+        && let Some(was_overwritten) = watch.was_overwritten(stdout)?
+    {
+        return Ok(was_overwritten);
+    }
+
+    writeln!(
+        io::stderr(),
+        "ipfs-kit: this run's use of /dev/stdout is not checked; raise the limits in `fs.inotify`"
+    )?;
+    Ok(false)
+}
+
 /// Runs the program with `file` as its stdin. Adds its stdout to `printed`, unless the program
 /// writes the result's file itself.
 fn run_on(
     job: &Job,
     env: &Environment,
     file: &Path,
+    watch: Option<&OverwriteWatch>,
     printed: &mut Vec<(PathBuf, TempPath)>,
 ) -> io::Result<End> {
     // A job replaces links by their targets. Here one could lead to any file of the worker.
@@ -153,7 +183,11 @@ fn run_on(
             .stdout(stdout.as_file().try_clone()?),
     );
 
+    let is_garbled = end == End::Exited(0) && has_printed_over(stdout.path(), watch)?;
     if result.symlink_metadata().is_err() {
+        if is_garbled {
+            return Ok(End::PrintedOver);
+        }
         printed.push((file.into(), stdout.into_temp_path()));
     } else if end == End::Exited(0) && stdout.as_file().metadata()?.len() > 0 {
         writeln!(

@@ -112,6 +112,8 @@ pub enum End {
     NoFile(String),
     /// The run for another file has written to the path of this file's result.
     ResultTaken,
+    /// The run has printed over what it wrote to `/dev/stdout`.
+    PrintedOver,
 }
 
 /// The supervisor's report on an attempt.

@@ -135,6 +135,14 @@ impl ProcessHandler {
                      `output`; give further outputs names that no input has"
                 ),
             ),
+            End::PrintedOver => failed(
+                false,
+                format!(
+                    "{program} wrote to /dev/stdout and then printed, which overwrites the result; \
+                     print messages to standard error, or add `| cat` to the command that writes \
+                     to /dev/stdout"
+                ),
+            ),
             End::Processes => failed(
                 false,
                 format!(

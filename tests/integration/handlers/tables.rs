@@ -137,6 +137,19 @@ fn standard_output_never_mixes_with_the_files_that_a_run_writes() {
         .text(&["task", "logs", task["id"].as_str().unwrap()]);
     assert!(log.contains("only logged:\ndone\n"), "{log}");
 
+    let task = run(
+        "echo only >/dev/stdout",
+        "echo 1; echo 2 >/dev/stdout | cat; echo 3",
+    );
+    assert_eq!(
+        ["a", "b"].map(|file| site.result(&task, file)),
+        ["only\n", "1\n2\n3\n"]
+    );
+    assert_fails(
+        &run("echo a", "echo the-whole-result >/dev/stdout; echo done"),
+        "on b wrote to /dev/stdout and then printed",
+    );
+
     assert_fails(&run("echo a >output/b", "echo b"), "on b has two results");
     assert_fails(&run("echo a", "echo b >output/a"), "on a has two results");
 }

@@ -1,6 +1,7 @@
 //! Linux: its own system calls, and the files of `/proc`.
 
 mod broker;
+mod overwrites;
 mod sandbox;
 mod syscalls;
 mod write_back;
@@ -16,6 +17,7 @@ use std::{
 };
 
 pub(crate) use broker::{Broker, check_broker, spawn_brokered};
+pub(crate) use overwrites::OverwriteWatch;
 use rustix::{
     fs::{Advice, FallocateFlags, fadvise, fallocate, fstatfs},
     io::{ReadWriteFlags, preadv2},
