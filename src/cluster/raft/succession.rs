@@ -175,7 +175,14 @@ impl Succession {
         loop {
             let vote = metrics.borrow_watched().vote;
             if vote.committed && vote != leader.vote {
-                return true;
+                // Until its first entry is committed, a late candidate with a shorter log can depose
+                // the new leader without winning. The campaign has to go on then.
+                let applied = metrics.borrow_watched().last_applied;
+                let is_established = applied.is_some_and(|id| id.leader_id == vote.leader_id);
+                if is_established || metrics.changed().await.is_err() {
+                    return true;
+                }
+                continue;
             }
 
             let vote_changed = async {
