@@ -80,7 +80,7 @@ pub struct DaemonArgs {
     /// Use a separate DHT with this name
     #[arg(long, value_name = "NAME")]
     pub dht_namespace: Option<String>,
-    /// Join a cluster through this member, a multiaddress or HOST[:PORT]; may be repeated
+    /// Join a cluster through this member, a multiaddress or `HOST[:PORT]`; may be repeated
     #[arg(long, value_name = "ADDR", visible_aliases = ["bootstrap", "master"])]
     pub join: Vec<String>,
     /// Join token from `ipfs-kit cluster token create`; without --join, masters are discovered by
