@@ -189,7 +189,15 @@ fn a_pin_that_hides_its_size_is_fetched_once_and_blocks_no_other() {
 
     // Asking again does not make an upload of what was fetched.
     master.ok(&["cluster", "pin", "add", liar.trim()]);
-    pin(&master, &add(&source, data(2, 3)), 1);
+
+    // The fetched blocks stay until that attempt has failed too, so this copy may need a retry.
+    let other = add(&source, data(2, 3));
+    master.json_line(&format!(
+        "cluster pin add {other} --copies 1 --min-copies 1"
+    ));
+    until("the other pin has its copy", || {
+        listed(&master, "--state pinned").contains(&other)
+    });
 
     let error = master.fails_line(&format!("cluster pin add {liar} --wait --timeout 30s"));
     assert!(
