@@ -345,6 +345,17 @@ mod tests {
             }
         };
 
+        let store = async |number: u8| {
+            let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
+            let links = Vec::new();
+            repo.blocks()
+                .put(vec![NewBlock { block, links }])
+                .await
+                .unwrap();
+        };
+
+        // A block that arrives while a sweep lists the store may be announced twice.
+        store(0).await;
         tasks.spawn(
             "announce",
             announce(
@@ -360,14 +371,9 @@ mod tests {
         let mut sizes = Vec::new();
         let mut pending = None;
         for number in 0..3 {
-            let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
-            repo.blocks()
-                .put(vec![NewBlock {
-                    block,
-                    links: Vec::new(),
-                }])
-                .await
-                .unwrap();
+            if number > 0 {
+                store(number).await;
+            }
             moves.send_if_modified(|_| number == 2);
             drop(pending.take());
             let (keys, done): (Vec<_>, _) = announced.recv().await.unwrap();
