@@ -52,17 +52,21 @@ fn the_tasks_of_a_job_run_where_their_entries_are() {
     }
     let all = master.text(&["files", "stat", "--hash", "/all"]);
 
-    let verified = master.json(&["job", "run", "verify", "--over", all.trim(), "--chunk", "1"]);
+    // One task at a time, since a task leaves a holder that stays full for a quarter of a second.
+    let run = |kind: &str| {
+        master.json_line(&format!(
+            "job run {kind} --over {} --chunk 1 --parallel 1",
+            all.trim()
+        ))
+    };
+    let verified = run("verify");
     let report = master.ok(&["cat", &format!("{}/1", verified["cid"].as_str().unwrap())]);
     assert_eq!(
         String::from_utf8(report).unwrap(),
         "{\"bad\":[],\"ok\":true}\n"
     );
 
-    assert_eq!(
-        master.json(&["job", "run", "hash", "--over", all.trim(), "--chunk", "1"])["tasks"],
-        12
-    );
+    assert_eq!(run("hash")["tasks"], 12);
     for (cid, holder) in files {
         let request = format!("POST /api/v0/block/stat?offline=true&arg={cid}");
         let stores = [holder, 1 - holder]
