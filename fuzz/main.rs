@@ -1,16 +1,28 @@
-//! Runs the fuzz target that `FUZZ_TARGET` names, one of `ipfs_kit::fuzz::TARGETS`. One program for
-//! all of them compiles once.
+//! Runs the fuzz target that `FUZZ_TARGET` names. One program for all of them compiles once.
 #![no_main]
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
-static TARGET: OnceLock<fn(&[u8])> = OnceLock::new();
+use ipfs_kit_common::base::fuzz::Target;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let target = TARGET.get_or_init(|| {
-        let name = std::env::var("FUZZ_TARGET").unwrap_or_default();
-        ipfs_kit::fuzz::target(&name)
-            .unwrap_or_else(|| panic!("FUZZ_TARGET names no fuzz target: '{name}'"))
-    });
-    target(data);
+const TARGETS: &[&[Target]] = &[
+    ipfs_kit_common::FUZZ_TARGETS,
+    ipfs_kit_store::FUZZ_TARGETS,
+    ipfs_kit_network::FUZZ_TARGETS,
+    ipfs_kit_peer::FUZZ_TARGETS,
+    ipfs_kit_cluster::FUZZ_TARGETS,
+    ipfs_kit_services::FUZZ_TARGETS,
+    ipfs_kit_server::FUZZ_TARGETS,
+];
+
+static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| {
+    let wanted = std::env::var("FUZZ_TARGET").unwrap_or_default();
+    let (_, target) = TARGETS
+        .concat()
+        .into_iter()
+        .find(|(name, _)| *name == wanted)
+        .unwrap_or_else(|| panic!("FUZZ_TARGET names no fuzz target: '{wanted}'"));
+    target
 });
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| TARGET(data));

@@ -5,7 +5,7 @@ import { gzipSync } from 'node:zlib'
 import { build } from 'esbuild'
 
 process.chdir(import.meta.dirname)
-const ASSETS = '../src/http/ui/assets'
+const ASSETS = '../src/server/http/ui/assets'
 
 const libraries = Object.keys(JSON.parse(readFileSync('package.json')).dependencies)
 const licences = libraries.map(

@@ -36,7 +36,7 @@ jobs:
             ~/.cargo/registry
             target/debug
       - name: Run README's tests, clippy, rustdoc and rustfmt
-        run: .ci/run build tests clippy docs fmt
+        run: .ci/run build tests long clippy docs fmt
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

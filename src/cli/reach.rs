@@ -101,7 +101,7 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         if has_path_prefix(&url) {
             output::warn("the path of the API's URL is ignored; requests go to `/api` on its host");
         }
-        tracing::info!(%url, "using the node of --api-url or its variable");
+        info!(%url, "using the node of --api-url or its variable");
         return Ok(NodeAccess::remote(client, context));
     }
 
@@ -114,7 +114,7 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
 
     let folder = context.repo()?;
     if let Some(client) = daemon_on(&folder).await? {
-        tracing::info!(repo = %folder.display(), "using the daemon of the repo");
+        info!(repo = %folder.display(), "using the daemon of the repo");
         return Ok(NodeAccess::remote(client, context));
     }
 
@@ -160,7 +160,7 @@ async fn open_in_process(
     need: Need,
     folder: PathBuf,
 ) -> Result<NodeAccess, Failure> {
-    tracing::info!(repo = %folder.display(), "no daemon is running; opening the repo in this process");
+    info!(repo = %folder.display(), "no daemon is running; opening the repo in this process");
 
     let settings = context.settings()?;
     let config = settings.config(&folder)?;

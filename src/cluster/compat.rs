@@ -3,15 +3,16 @@
 /// The former path of `link::rpc`.
 pub mod rpc {
     pub use crate::cluster::link::rpc::*;
-    crate::base::renamed!(Ask => RpcRequest);
-    crate::base::renamed!(Answer => RpcResponse);
-    crate::base::renamed!(Newcomer => JoinRequest);
-    crate::base::renamed!(StatusAnswer => StatusResponse);
+    renamed!(Ask => RpcRequest);
+    renamed!(Answer => RpcResponse);
+    renamed!(Newcomer => JoinRequest);
+    renamed!(StatusAnswer => StatusResponse);
 }
 
 /// The types of the cluster's pins.
 pub mod replication {
-    pub(crate) use crate::cluster::link::pin_messages::{CopyFailure, ReplicaState};
+    pub use crate::cluster::link::pin_messages::CopyFailure;
+    pub use crate::cluster::link::pin_messages::ReplicaState;
     pub use crate::cluster::{
         link::pin_messages::{PinState, PinStatus, PinsPage, ReplicaStatus},
         state::{PinId, group::Pool},
@@ -33,14 +34,14 @@ pub mod session {
     /// The former path of `link::session`.
     pub mod wire {
         pub use crate::cluster::link::session::*;
-        crate::base::renamed!(Up => ToLeader);
-        crate::base::renamed!(Down => ToWorker);
+        renamed!(Up => ToLeader);
+        renamed!(Down => ToWorker);
     }
 
     /// The former path of `tasks::session::outbox`.
     pub mod outbox {
         pub use crate::cluster::tasks::session::outbox::*;
-        crate::base::renamed!(Waiting => PendingOutcome);
+        renamed!(Waiting => PendingOutcome);
     }
 }
 
@@ -64,9 +65,9 @@ pub mod plan {
                 self.status(node, now_ms)
             }
         }
-        crate::base::renamed!(Standing => MemberHealth);
-        crate::base::renamed!(Health => FailureDetector);
-        crate::base::renamed!(Change => HealthChange);
+        renamed!(Standing => MemberHealth);
+        renamed!(Health => FailureDetector);
+        renamed!(Change => HealthChange);
     }
 
     /// The former path of `tasks::plan::scheduler`.
@@ -75,7 +76,7 @@ pub mod plan {
         #[doc(hidden)]
         #[deprecated(note = "renamed to `TaskRequirements`")]
         pub type Want<'a> = TaskRequirements<'a>;
-        crate::base::renamed!(Choice => Placement);
+        renamed!(Choice => Placement);
     }
 
     /// The former promotion of learners.

@@ -8,7 +8,8 @@
 //! lists. Start with [`model`] and [`state`], then `service`.
 
 mod api;
-pub(crate) mod api_tokens;
+#[doc(hidden)]
+pub mod api_tokens;
 mod compat;
 mod founding;
 #[cfg(any(fuzzing, test))]
@@ -60,17 +61,10 @@ use membership::{discovery, join, manage, readmission};
 use service::Services;
 use tasks::publisher::Publication;
 
-pub(crate) use api::{
-    auto_role::{AutoRole, Credential},
-    founding::Enrolment,
-};
-pub(crate) use api::{batches, catalog, holds, parts};
-pub(crate) use api::{changes, job_leader, rollout, space, versions};
 pub use compat::replication;
 #[doc(hidden)]
 pub use compat::{plan, rpc, session};
 pub use error::ClusterError;
-pub(crate) use founding::{FoundingOptions, read_secrets};
 pub use health::alert_events::AlertEvent;
 #[doc(hidden)]
 pub use local::options;
@@ -88,6 +82,13 @@ pub use options::{
 pub use raft::Timing;
 pub use tasks::reports::{MemberFit, TaskExplanation, TaskOutput};
 pub use view::{ClusterStatus, MeStatus, MemberStatus, Membership, Submitted, Via};
+#[doc(hidden)]
+pub use {
+    api::auto_role::{AutoRole, Credential},
+    api::founding::Enrolment,
+    api::{batches, catalog, changes, holds, job_leader, parts, rollout, space, versions},
+    founding::{FoundingOptions, read_secrets},
+};
 
 /// The maximum number of published specs kept for [`Cluster::wait_outcome`], which republishes
 /// them.
@@ -170,7 +171,7 @@ impl Cluster {
 
         let metrics = ClusterMetrics::new(&mut net.lock_metrics());
         let saved_values = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to load the cluster's settings; asking a master");
+            warn!(%error, "failed to load the cluster's settings; asking a master");
             MemberValues::default()
         });
         let member_values = watch::Sender::new(saved_values);
@@ -209,7 +210,7 @@ impl Cluster {
                 Ok(()) => cluster.begin(file).await?,
                 // The members would refuse it; without this membership it can join again.
                 Err(error) => {
-                    tracing::warn!(%error, "this node is no longer a member of its cluster");
+                    warn!(%error, "this node is no longer a member of its cluster");
                     cluster.explain_absence(format!("{error}; {HOW_TO_REJOIN}"));
                 }
             }
@@ -278,9 +279,7 @@ impl Cluster {
                 && let Some(readmission) = readmission::ask(&link).await
             {
                 let reason = readmission.cause.explanation();
-                tracing::warn!(
-                    "the leader removed this node because {reason}; rejoining with its replicas"
-                );
+                warn!("the leader removed this node because {reason}; rejoining with its replicas");
                 self.explain_absence(format!(
                     "it was removed because {reason}, and is joining again"
                 ));
@@ -297,7 +296,7 @@ impl Cluster {
                     ..next
                 };
                 if let Err(error) = link.set_next_role(Some(next.clone())) {
-                    tracing::error!(%error, "failed to save the role switch in the repo");
+                    error!(%error, "failed to save the role switch in the repo");
                 }
 
                 let masters = link.masters();
@@ -314,7 +313,7 @@ impl Cluster {
             let _guard = self.inner.beginning.lock().await;
             self.explain_absence(format!("it was removed; {HOW_TO_REJOIN}"));
             self.end(&link).await;
-            tracing::warn!(
+            warn!(
                 cluster = %link.cluster,
                 "this node was removed from the cluster, either manually or after a long absence \
                  while the cluster was full; its replicas are now local pins named `cluster`. To \
@@ -350,7 +349,7 @@ impl Cluster {
         self.close(link).await;
         self.data().membership_ended().await;
         if let Err(error) = link.forget().and_then(|()| self.reset_topics(None)) {
-            tracing::error!(%error, "failed to remove the files of the former membership");
+            error!(%error, "failed to remove the files of the former membership");
         }
         self.inner
             .parts
@@ -375,7 +374,7 @@ impl Cluster {
     /// Marks the Raft log as obsolete, so that the next join as a master discards it.
     fn mark_log_ended(&self) {
         if let Err(error) = member_file::mark_log_ended(self.inner.parts.repo.dir()) {
-            tracing::error!(%error, "failed to retire the Raft log; cannot rejoin as a master");
+            error!(%error, "failed to retire the Raft log; cannot rejoin as a master");
         }
     }
 
@@ -400,13 +399,15 @@ impl Cluster {
     }
 
     /// Fails without a membership.
-    pub(crate) fn check_member(&self) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub fn check_member(&self) -> Result<(), ClusterError> {
         self.link().map(drop)
     }
 
     /// Until the next membership begins, errors give this reason instead of the advice to found a
     /// cluster.
-    pub(crate) fn explain_absence(&self, why: String) {
+    #[doc(hidden)]
+    pub fn explain_absence(&self, why: String) {
         *self.inner.absence.lock() = Some(why);
     }
 
@@ -529,13 +530,15 @@ impl Cluster {
     }
 
     /// The encoded certificate of the membership in the repo at `dir`.
-    pub(crate) fn certificate_on_disk(dir: &Path) -> Result<Option<Vec<u8>>, ClusterError> {
+    #[doc(hidden)]
+    pub fn certificate_on_disk(dir: &Path) -> Result<Option<Vec<u8>>, ClusterError> {
         Ok(member_file::load(dir)?.map(|file| crate::base::cbor::to_vec(&file.certificate)))
     }
 
     /// Whether the repo at `dir` has a membership whose certificate has expired, by this machine's
     /// clock.
-    pub(crate) fn has_expired_on_disk(dir: &Path) -> Result<bool, ClusterError> {
+    #[doc(hidden)]
+    pub fn has_expired_on_disk(dir: &Path) -> Result<bool, ClusterError> {
         let expires_ms = member_file::load(dir)?.and_then(|file| file.certificate.expires_ms);
         Ok(expires_ms.is_some_and(|end| end <= crate::base::time::unix_ms()))
     }

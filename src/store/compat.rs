@@ -5,10 +5,10 @@ use super::{
     blocks::{AddGuard, Blocks, Collection, MarkStep, Marker, RemovalGeneration},
 };
 
-crate::base::renamed!(Adding => AddGuard);
-crate::base::renamed!(Keeper => Marker);
-crate::base::renamed!(Walked => MarkStep);
-crate::base::renamed!(Moment => RemovalGeneration);
+renamed!(Adding => AddGuard);
+renamed!(Keeper => Marker);
+renamed!(Walked => MarkStep);
+renamed!(Moment => RemovalGeneration);
 
 impl Blocks {
     #[doc(hidden)]
@@ -31,4 +31,4 @@ impl Collection {
         self.marker()
     }
 }
-crate::base::renamed!(UnderWay => TemporaryPin);
+renamed!(UnderWay => TemporaryPin);

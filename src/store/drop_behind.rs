@@ -20,14 +20,14 @@ const REPEATS: u64 = 4;
 
 /// The progress of a download.
 #[derive(Default)]
-pub(crate) struct DropBehind {
+pub struct DropBehind {
     written: u64,
 }
 
 impl DropBehind {
     /// Records a write of `bytes` that ends at offset `end` of the file. Starts writeback, but does
     /// not wait for it.
-    pub(crate) fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
+    pub fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
         if let Some((from, length)) = self.advance(end, bytes) {
             platform::drop_cached(file, from, Some(length));
         }

@@ -145,7 +145,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    pub(crate) fn tier(kind: Kind, message: impl Into<String>) -> StoreError {
+    #[doc(hidden)]
+    pub fn tier(kind: Kind, message: impl Into<String>) -> StoreError {
         StoreError::Tier {
             kind,
             message: message.into(),
@@ -153,7 +154,8 @@ impl StoreError {
     }
 
     /// Converts an I/O error of the operation `doing`; a full disk has its own variant.
-    pub(crate) fn io(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
+    #[doc(hidden)]
+    pub fn io(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 StoreError::Full { doing, source }
@@ -163,7 +165,8 @@ impl StoreError {
     }
 
     /// A copy of the error, for another caller that shared the operation.
-    pub(crate) fn duplicate(&self) -> StoreError {
+    #[doc(hidden)]
+    pub fn duplicate(&self) -> StoreError {
         let copy = |e: &io::Error| {
             e.raw_os_error().map_or_else(
                 || io::Error::other(e.to_string()),

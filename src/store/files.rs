@@ -31,12 +31,12 @@ pub(crate) fn make_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Makes created, renamed and removed directory entries durable.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
 /// Replaces a file atomically, with mode 0600: after a crash it has the old content or the new one.
-pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let tmp = path.with_extension("tmp");
     let _ = fs::remove_file(&tmp);
 
@@ -85,7 +85,7 @@ fn reserved(total: u64) -> u64 {
 
 /// Purpose of new disk usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SpaceUse {
+pub enum SpaceUse {
     /// New blocks.
     Blocks,
     /// Compaction: it frees more than it writes, so it may use part of the reserved space.
@@ -96,7 +96,7 @@ pub(crate) enum SpaceUse {
 }
 
 /// Fails if writing `more` bytes to `file` would use the reserved space.
-pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::Result<()> {
+pub fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::Result<()> {
     let disk = fstatvfs(file)?;
     let total = disk.f_blocks.saturating_mul(disk.f_frsize);
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -120,7 +120,7 @@ pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::R
 }
 
 /// Checks a name that becomes a file name: short, and without path separators.
-pub(crate) fn check_name(name: &str) -> Result<(), StoreError> {
+pub fn check_name(name: &str) -> Result<(), StoreError> {
     let is_valid = !name.is_empty()
         && name.len() <= 64
         && name
@@ -138,7 +138,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), StoreError> {
 
 /// The lock on the repo folder. The kernel releases it when the process ends.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub struct Lock {
     file: File,
 }
 
@@ -179,7 +179,7 @@ impl Lock {
             write!(file, "{}", std::process::id())
         };
         if let Err(error) = write(&mut file) {
-            tracing::warn!(%error, "failed to write the process id to the lock file");
+            warn!(%error, "failed to write the process id to the lock file");
         }
         Ok(Lock { file })
     }

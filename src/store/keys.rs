@@ -115,7 +115,8 @@ impl Keys {
     }
 
     /// Renames a key, and replaces one that has the new name; durable on return.
-    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {
         let renamed = fs::rename(self.path(from)?, self.path(to)?);
         renamed
             .and_then(|()| sync_dir(&self.dir))
@@ -123,7 +124,8 @@ impl Keys {
     }
 
     /// Removes a key; durable on return.
-    pub(crate) fn remove(&self, name: &str) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         fs::remove_file(self.path(name)?)
             .and_then(|()| sync_dir(&self.dir))
             .map_err(StoreError::io("removing a key"))

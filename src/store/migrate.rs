@@ -44,7 +44,8 @@ pub struct Migration {
 impl Repo {
     /// Changes the layout version, so that programs without support for archived blocks refuse the
     /// repo. Blocking.
-    pub(crate) fn allow_stubs(&self) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn allow_stubs(&self) -> Result<(), StoreError> {
         write_atomic(&self.dir().join(VERSION_FILE), LAYOUT_WITH_STUBS.as_bytes())
             .map_err(StoreError::io("migrating the repo"))
     }
@@ -60,7 +61,7 @@ impl Repo {
 pub(super) fn to_newest(dir: &Path) -> Result<(), StoreError> {
     let migration = run(dir, STEPS, None)?;
     if !migration.steps.is_empty() {
-        tracing::info!(
+        info!(
             from = migration.from,
             to = migration.to,
             "migrated the repo to the newest layout; older versions of ipfs-kit cannot open it"

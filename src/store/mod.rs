@@ -13,14 +13,16 @@ mod drop_behind;
 mod encoding;
 #[doc(hidden)]
 pub mod error;
-pub(crate) mod files;
+#[doc(hidden)]
+pub mod files;
 mod frames;
 #[doc(hidden)]
 pub mod keys;
 #[doc(hidden)]
 pub mod kv;
 mod migrate;
-pub(crate) mod owner;
+#[doc(hidden)]
+pub mod owner;
 #[doc(hidden)]
 pub mod pins;
 mod remove_tree;
@@ -37,19 +39,22 @@ pub use blocks::{
     VerifyReport,
 };
 pub use cache::CacheStat;
-pub(crate) use cache::{DiskCache, ReaderId};
-pub(crate) use drop_behind::DropBehind;
 pub use error::StoreError;
-pub(crate) use files::{sync_dir, write_atomic};
 pub use keys::Keys;
 pub use kv::{Batch, Durability, Kv, KvPair, MemoryKv};
 pub use migrate::Migration;
 pub use pins::{Pin, PinKind, Pins, TemporaryPin};
-pub(crate) use remove_tree::remove_tree;
 pub use repo::{BLOCK_CACHE_BYTES, InitReport, Repo, StoreOptions};
 pub use verify::Fault;
 #[doc(hidden)]
 pub use wal::{AppendDone, Recovered, Wal};
+#[doc(hidden)]
+pub use {
+    cache::{DiskCache, ReaderId},
+    drop_behind::DropBehind,
+    files::{sync_dir, write_atomic},
+    remove_tree::remove_tree,
+};
 
 #[allow(deprecated)]
 pub use compat::{Moment, UnderWay};

@@ -9,13 +9,13 @@ use super::{
 };
 
 /// The home folder of the user of `deploy/systemd/ipfs-kit.service`.
-pub(crate) const SERVICE_HOME: &str = "/var/lib/ipfs-kit";
+pub const SERVICE_HOME: &str = "/var/lib/ipfs-kit";
 /// The repo of that service.
-pub(crate) const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
+pub const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
 
 /// The user who created the repo. That need not be the folder's owner: root in a container may use
 /// a folder of the host's user.
-pub(crate) fn repo_owner(dir: &Path) -> Option<u32> {
+pub fn repo_owner(dir: &Path) -> Option<u32> {
     let owner = |path: &Path| path.metadata().ok().map(|found| found.uid());
     let is_of_service =
         |user: &u32| dir == Path::new(SERVICE_REPO) || folder_owner(dir) == Some(*user);
@@ -31,14 +31,14 @@ fn folder_owner(dir: &Path) -> Option<u32> {
 }
 
 /// Fails if this process runs as root and the repo belongs to another user.
-pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
+pub fn check_owner(dir: &Path) -> Result<(), StoreError> {
     let is_root = rustix::process::geteuid().is_root();
     if is_root
         && repo_owner(dir).is_none()
         && let Some(user) = folder_owner(dir).filter(|user| *user != 0)
     {
         let dir = dir.display();
-        tracing::warn!(
+        warn!(
             "creating the repo as root in a folder of user {user}; run `chown -R {user} {dir}` \
              before using it as that user"
         );

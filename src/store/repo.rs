@@ -93,9 +93,9 @@ pub const LAYOUT: &str = "2";
 pub(super) const LAYOUT_WITH_STUBS: &str = "102";
 pub(super) const KEY_FILE: &str = "identity.key";
 pub(super) const ID_FILE: &str = "storage_id";
-pub(crate) const VERSION_FILE: &str = "version";
+pub const VERSION_FILE: &str = "version";
 /// An empty file that marks a repo as independent of the default repo's settings.
-pub(crate) const OWN_SETTINGS_FILE: &str = "own-settings";
+pub const OWN_SETTINGS_FILE: &str = "own-settings";
 pub(super) const STATE_FILE: &str = "repo.redb";
 const SCRATCH: &str = "scratch";
 /// The table of named roots.
@@ -118,7 +118,7 @@ impl Repo {
         let scratch = dir.join(SCRATCH);
         match super::remove_tree(&scratch) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(
+                warn!(
                     folder = %scratch.display(),
                     error = %e,
                     "failed to remove old temporary files"
@@ -342,7 +342,8 @@ impl Repo {
     }
 
     /// Whether the write-ahead log `raft/NAME` or the redb file `NAME.redb` is open.
-    pub(crate) fn is_raft_open(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_raft_open(&self, name: &str) -> bool {
         let wals = self.inner.wals.lock();
         let kvs = self.inner.kvs.lock();
         wals.get(name).is_some_and(WeakWal::is_open)
@@ -351,7 +352,8 @@ impl Repo {
 
     /// Deletes the redb file `NAME.redb` and the folder `raft` with the log `NAME`; an error while
     /// one of them is open.
-    pub(crate) fn remove_raft(&self, name: &str) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn remove_raft(&self, name: &str) -> Result<(), StoreError> {
         check_name(name)?;
         if self.is_raft_open(name) {
             return Err(already_open(name));
@@ -383,7 +385,8 @@ impl Repo {
     }
 
     /// As [`Repo::open_kv`], with other sizes of the page cache and of each write-behind buffer.
-    pub(crate) fn open_kv_sized(
+    #[doc(hidden)]
+    pub fn open_kv_sized(
         &self,
         name: &str,
         cache_bytes: usize,
@@ -412,7 +415,7 @@ impl Repo {
     /// Makes everything durable. The repo stays usable; dropping it unlocks the folder.
     pub async fn close(&self) {
         if let Err(e) = self.inner.blocks.flush().await {
-            tracing::warn!(error = %e, "failed to flush the block store");
+            warn!(error = %e, "failed to flush the block store");
         }
 
         let kvs: Vec<Arc<dyn Kv>> = {
@@ -424,7 +427,7 @@ impl Repo {
         let flush = crate::base::spawn_blocking(move || {
             for kv in kvs.into_iter().chain([state, soft]) {
                 if let Err(e) = kv.sync() {
-                    tracing::warn!(error = %e, "failed to flush a key-value store");
+                    warn!(error = %e, "failed to flush a key-value store");
                 }
             }
         });
@@ -553,17 +556,17 @@ pub(super) fn read_key(dir: &Path) -> Result<Option<Keypair>, StoreError> {
 }
 
 /// The identity key in `dir`; an error if there is none.
-pub(crate) fn own_key(dir: &Path) -> Result<Keypair, StoreError> {
+pub fn own_key(dir: &Path) -> Result<Keypair, StoreError> {
     read_key(dir)?.ok_or_else(|| no_key(dir))
 }
 
 /// The identity key in `dir`, if there is one.
-pub(crate) fn own_key_if_any(dir: &Path) -> Result<Option<Keypair>, StoreError> {
+pub fn own_key_if_any(dir: &Path) -> Result<Option<Keypair>, StoreError> {
     read_key(dir)
 }
 
 /// Writes the identity key; durable on return.
-pub(crate) fn write_own_key(dir: &Path, key: &Keypair) -> Result<(), StoreError> {
+pub fn write_own_key(dir: &Path, key: &Keypair) -> Result<(), StoreError> {
     let bytes = key
         .to_protobuf_encoding()
         .map_err(|e| layout(dir, e.to_string()))?;

@@ -96,7 +96,7 @@ fn imports_follow_the_layers() {
 }
 
 #[test]
-fn every_folder_has_a_layer() {
+fn every_file_is_in_a_module() {
     let layers = layers();
     assert!(
         layers.len() >= 12,
@@ -105,22 +105,12 @@ fn every_folder_has_a_layer() {
     );
 
     let mut violations = Vec::new();
-    for entry in fs::read_dir(root().join("src")).expect("src exists") {
-        let path = entry.expect("src is readable").path();
-        let name = path
-            .file_stem()
-            .expect("an entry has a name")
-            .to_string_lossy()
-            .into_owned();
-        if path.is_dir() && !layers.contains_key(&name) {
+    for file in sources() {
+        let is_crate_root = file.path.ends_with("/lib.rs") || file.path == "src/main.rs";
+        if file.folder.is_none() && !is_crate_root {
             violations.push(format!(
-                "src/{name}: has no row in the table of layers of \
-                 docs/architecture.md; add it there"
-            ));
-        }
-        if path.is_file() && name != "lib" && name != "main" {
-            violations.push(format!(
-                "src/{name}.rs: lies beside the folders; move it into the one it belongs to"
+                "{}: lies beside the folders; move it into the one it belongs to",
+                file.path
             ));
         }
     }
@@ -146,6 +136,10 @@ fn large_dependencies_are_imported_by_one_module() {
             {
                 continue;
             }
+            if !file.code.contains(&dependency.name) {
+                continue;
+            }
+
             for (number, line) in file.code.lines().enumerate() {
                 if uses_path(line, &dependency.name) {
                     violations.push(format!(
@@ -240,11 +234,66 @@ fn only_the_command_line_prints() {
     assert_no_violations(violations);
 }
 
+/// The macros of `tracing` would put the name of an internal crate into the target.
+#[test]
+fn all_crates_log_below_one_target() {
+    let names = "error|warn|info|debug|trace|event";
+    let direct = regex::Regex::new(&format!(r"\btracing::(\{{[^}}]*\b)?({names})\b")).unwrap();
+
+    let violations = sources()
+        .into_iter()
+        .filter(|file| file.path != "src/common/base/log.rs" && direct.is_match(&file.product))
+        .map(|file| format!("{}: use the macros of base::log, not tracing's", file.path));
+    assert_no_violations(violations.collect());
+}
+
+#[test]
+fn test_support_has_every_dependency() {
+    let manifest = |path: &str| -> toml::Table {
+        let text = fs::read_to_string(root().join(path)).unwrap();
+        text.parse().unwrap()
+    };
+    let workspace = &manifest("Cargo.toml")["workspace"];
+    let support = manifest("tests/support/Cargo.toml");
+    let on_linux = &support["target"][r#"cfg(target_os = "linux")"#]["dependencies"];
+    let not_built_by_default = ["parquet", "sysinfo"];
+
+    let mut violations = Vec::new();
+    for (name, source) in workspace["dependencies"].as_table().unwrap() {
+        let is_listed = support["dependencies"].get(name).is_some() || on_linux.get(name).is_some();
+        let is_ours = source.get("path").is_some();
+        if !is_listed && !is_ours && !not_built_by_default.contains(&name.as_str()) {
+            violations.push(format!(
+                "add {name} to tests/support/Cargo.toml, which says why"
+            ));
+        }
+    }
+    assert_no_violations(violations);
+}
+
+/// Each crate replays the corpora of its own targets, so none of them would notice a spare one.
+#[test]
+fn every_corpus_has_a_fuzz_target() {
+    let crate_roots = sources().into_iter().filter(|file| file.folder.is_none());
+    let code: String = crate_roots.map(|file| file.code).collect();
+
+    for corpus in fs::read_dir(root().join("fuzz/corpus")).unwrap() {
+        let name = corpus.unwrap().file_name();
+        assert!(
+            code.contains(&format!("({name:?}, ")),
+            "no FUZZ_TARGETS has {name:?}"
+        );
+    }
+}
+
 /// Such a read compiles for macOS, and finds nothing there.
 #[test]
 fn only_the_platform_module_reads_proc() {
     // Programs of tasks are refused on macOS.
-    let exempt = ["src/base/platform/linux/", "src/work/process/"];
+    let exempt = [
+        "src/common/base/platform/linux/",
+        "src/services/work/process/",
+    ];
 
     let mut violations = Vec::new();
     for file in sources()
@@ -279,7 +328,12 @@ fn ids_are_decoded_within_a_limit() {
         r"multibase::decode|Base(10|36|58)[[:word:]]*\.decode\(".to_owned(),
     ];
     let unlimited = regex::Regex::new(&unlimited.join("|")).unwrap();
-    let exempt = ["src/base/id_text.rs", "tests.rs", "vectors.rs", "fuzz.rs"];
+    let exempt = [
+        "src/common/base/id_text.rs",
+        "tests.rs",
+        "vectors.rs",
+        "fuzz.rs",
+    ];
 
     let mut violations = Vec::new();
     for file in sources()
@@ -397,6 +451,11 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
     entries.sort();
 
     for path in entries {
+        // A link leads to generated code in `proto`.
+        if path.is_symlink() {
+            continue;
+        }
+
         if path.is_dir() {
             walk(&path, out);
         } else if path.extension().is_some_and(|e| e == "rs") {
@@ -407,7 +466,7 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
                 .to_string_lossy()
                 .replace('\\', "/");
             let parts: Vec<&str> = relative.split('/').collect();
-            let folder = (parts.len() > 2).then(|| parts[1].to_owned());
+            let folder = module_of(&parts[1..]);
 
             let code = strip_comments(&text);
             let is_test =
@@ -426,6 +485,18 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
                 product,
             });
         }
+    }
+}
+
+/// The module of a file, from its path below `src`. A folder there is one module if it has a
+/// `mod.rs`, and otherwise a crate of several.
+fn module_of(parts: &[&str]) -> Option<String> {
+    let is_module = root().join("src").join(parts[0]).join("mod.rs").exists();
+    match parts {
+        [_, "lib.rs"] => None,
+        [module, _, ..] if is_module => Some(module.to_string()),
+        [_, module, _, ..] => Some(module.to_string()),
+        _ => None,
     }
 }
 

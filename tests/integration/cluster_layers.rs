@@ -101,7 +101,11 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
     {
-        if ["mod.rs", "compat.rs", "fuzz.rs", "tests", HANDLE].contains(&name.as_str()) {
+        let is_of_package = name == "Cargo.toml" || name.starts_with("LICENSE");
+        if is_of_package
+            || ["lib.rs", "mod.rs", "compat.rs", "fuzz.rs", "tests", HANDLE]
+                .contains(&name.as_str())
+        {
             continue;
         }
         assert!(

@@ -211,6 +211,7 @@ fn leaves(words: &[String], out: &mut BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn every_command_is_on_the_page_and_the_page_names_no_others() {
     let (tables, bytes) = page();
     let mut all = BTreeSet::new();
@@ -235,6 +236,7 @@ fn every_command_is_on_the_page_and_the_page_names_no_others() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn what_commands_print_is_what_the_page_says() {
     let (tables, _) = page();
     let mut printed = Printed {

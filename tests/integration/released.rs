@@ -247,7 +247,14 @@ fn clock_of(repo: &Path) -> (&'static str, String) {
 
 #[test]
 fn released_cluster_repos_open_completely() {
-    RELEASES.into_iter().for_each(open_cluster);
+    open_cluster(RELEASES.last().unwrap());
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn older_released_cluster_repos_open_completely() {
+    let (_, older) = RELEASES.split_last().unwrap();
+    older.iter().copied().for_each(open_cluster);
 }
 
 fn open_cluster(release: &str) {

@@ -15,6 +15,7 @@ described() { # described NAME FLAG…: writes the public API of the package in 
 tests/rigs/api_test.py
 # Old names are hidden.
 described today --document-hidden-items
+tests/rigs/documented.py "$HERE/today"
 
 # With the libraries that the tests use. The build script has some of them too, with fewer features.
 mapfile -t libraries < <(cargo test --locked --no-run --test integration --message-format json | jq -rs '

@@ -1,26 +1,28 @@
 #!/usr/bin/env bash
-# Runs clippy or rustdoc on the package in the current folder, against the dependencies that `cargo test` has built.
+# Runs clippy or rustdoc on the workspace in the current folder, against the dependencies that `cargo test` has built.
 # `cargo clippy` and `cargo doc` would first check all dependencies again, which takes longer than their own work.
 #   inspect.sh clippy                 lints all targets
-#   inspect.sh docs FOLDER FLAG…      documents the library in FOLDER, with these flags of rustdoc
+#   inspect.sh docs FOLDER FLAG…      documents the libraries in FOLDER, with these flags of rustdoc
 # Both see all features, and fail on a warning.
-# Clippy reads the library once, with its unit tests. The other targets get the library that `cargo test` has built, whose
+# Clippy reads each library once, with its unit tests. Their users get the libraries that `cargo test` has built, whose
 # warnings count too: only there does the compiler see that nothing but a test uses an item.
 set -eu
 if [ -z "${INSPECT:-}" ]; then
   [[ ${1:-} = clippy || (${1:-} = docs && $# -ge 2) ]] || { echo "usage: inspect.sh clippy | docs FOLDER FLAG…" >&2; exit 2; }
-  if [ "$1" = clippy ]; then
-    built=$(cargo test --locked --no-run --test integration --message-format json) || failed=1
+  # A release that is one crate has no library to build first.
+  if [ -d src/common ]; then
+    built=$(cargo build --locked --lib --message-format json) || failed=1
     warnings=$(jq -r 'select(.reason == "compiler-message").message.rendered' <<<"$built")
     [ -z "$warnings${failed:-}" ] || { echo "$warnings" >&2; exit 1; }
-    INSPECT_LIBRARY=$(jq -r 'select(.target.name == "ipfs_kit").filenames[] | select(endswith(".rlib"))' <<<"$built")
-    export INSPECT_LIBRARY
+    INSPECT_LIBRARIES=$(jq -r 'select(.reason == "compiler-artifact" and (.package_id | startswith("path+")))
+      | "\(.target.name)=\(.filenames[] | select(endswith(".rmeta")))"' <<<"$built")
+    export INSPECT_LIBRARIES
   fi
   INSPECT=$1 INSPECT_OUT=${2:-} INSPECT_FLAGS=${*:3} RUSTC_WORKSPACE_WRAPPER=$(realpath "$0") \
-    exec cargo build --locked --all-targets --all-features
+    exec cargo build --locked --all-targets --all-features --keep-going
 fi
 
-# Cargo calls this script in place of the compiler, for the package's own targets. It never finds their outputs, so it
+# Cargo calls this script in place of the compiler, for the workspace's own targets. It never finds their outputs, so it
 # calls again in every run.
 [[ ${CARGO_CRATE_NAME:-} =~ ^(build_script_build)?$ ]] && exec "$@"
 shift
@@ -29,12 +31,12 @@ while [ $# -gt 0 ]; do
   case $1 in
   --emit=*) ;;
   --out-dir) out=$2; shift ;;
-  ipfs_kit=*) flags+=("ipfs_kit=${INSPECT_LIBRARY:-}") ;;
+  ipfs_kit*=* | test_support=*) flags+=("$(grep "^${1%%=*}=" <<<"${INSPECT_LIBRARIES:-}" || true)") ;;
   *) flags+=("$1") ;;
   esac
   shift
 done
-if [[ " ${flags[*]} " != *" --crate-type lib "* ]]; then
+if [[ " ${flags[*]} " != *" --crate-type lib "* || $CARGO_CRATE_NAME = test_support ]]; then
   [ "$INSPECT" != clippy ] || exec clippy-driver "${flags[@]}" --emit=dep-info,metadata --out-dir "$out" -D warnings
 elif [ "$INSPECT" = docs ]; then
   read -ra more <<<"$INSPECT_FLAGS"

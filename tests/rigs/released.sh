@@ -16,8 +16,13 @@ formats() { grep -A1 -E '^name = "(libp2p.*|openraft.*|ciborium|redb|sled)"' "$1
 
 # Gives the release today's list of dependencies, so that cargo selects the same features and compiles none of them again.
 share_dependencies() {
-  { git show "$RELEASE:Cargo.toml" | sed '/^\[dependencies\]/,$d'
-    sed -n '/^\[dependencies\]/,$p' Cargo.toml; } >"$SOURCE/Cargo.toml"
+  {
+    git show "$RELEASE:Cargo.toml" | sed '/^\[dependencies\]/q'
+    echo 'libp2p-connection-limits = "0.7"'
+    echo 'parquet = { workspace = true, optional = true }'
+    sed '1,/^\[dependencies\]/d' tests/support/Cargo.toml
+    sed -n '/^\[workspace.dependencies\]/,$p' Cargo.toml | grep -vE '^(package\.)?(ipfs-kit-|test-support)'
+  } >"$SOURCE/Cargo.toml"
   if [ "$RELEASE" = $FIRST ]; then
     # In place of its build script's dependencies.
     CARGO_TARGET_DIR=$TARGET/ci-tools/proto cargo run -q --locked --manifest-path proto/generate/Cargo.toml -- "$SOURCE/proto"

@@ -11,7 +11,7 @@ import { chromium } from 'playwright-core'
 import { killAll, scratch } from '../../sdk/js/scripts/daemon.mjs'
 
 const { CHROMIUM, SCREENSHOTS, UNEMBEDDED, FULL } = process.env
-export const ASSETS = join(import.meta.dirname, '../../src/http/ui/assets')
+export const ASSETS = join(import.meta.dirname, '../../src/server/http/ui/assets')
 const SIZES = { wide: { width: 1360, height: 900 }, phone: { width: 375, height: 740 } }
 const LOOKS = ['phone-light', 'wide-dark', 'phone-dark', 'wide-light'].slice(SCREENSHOTS || FULL ? 0 : 2)
 

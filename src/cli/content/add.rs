@@ -372,13 +372,14 @@ async fn write_metadata(
         return Ok(());
     }
 
-    let record = |root: &Added| MetaRecord {
-        cid: root.cid.clone(),
-        name: Some(root.name.clone()).filter(|name| !name.is_empty()),
-        title: store.title.clone(),
-        size: Some(root.size),
-        tags: store.tags.iter().cloned().collect(),
-        ..MetaRecord::default()
+    let record = |root: &Added| {
+        let mut record = MetaRecord::default();
+        record.cid = root.cid.clone();
+        record.name = Some(root.name.clone()).filter(|name| !name.is_empty());
+        record.title = store.title.clone();
+        record.size = Some(root.size);
+        record.tags = store.tags.iter().cloned().collect();
+        record
     };
     meta::extend(client, roots.iter().map(record).collect()).await
 }

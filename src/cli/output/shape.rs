@@ -1,6 +1,7 @@
 //! Formats an output as YAML or as a table, with the same values as its JSON.
 
-use serde::Serialize;
+// As a trait object, so that each writer is compiled once and not for every command.
+use erased_serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::printable::printable;
@@ -13,12 +14,12 @@ const BUFFERED_ROWS: usize = 1000;
 const MAX_COLUMN_WIDTH: usize = 200;
 
 /// A value as YAML.
-pub fn yaml<T: Serialize>(value: &T) -> String {
-    serde_saphyr::to_string(value).expect("plain data becomes YAML")
+pub fn yaml(value: &dyn Serialize) -> String {
+    serde_saphyr::to_string(&value).expect("plain data becomes YAML")
 }
 
 /// One item of a list below a key, as YAML.
-pub fn yaml_item<T: Serialize>(value: &T) -> String {
+pub fn yaml_item(value: &dyn Serialize) -> String {
     let mut out = String::new();
     for (number, line) in yaml(value).lines().enumerate() {
         out.push_str(match (number, line.is_empty()) {
@@ -34,7 +35,7 @@ pub fn yaml_item<T: Serialize>(value: &T) -> String {
 
 /// A value as text in columns: the objects of a list below a line of their keys, other values
 /// beside their keys.
-pub fn table<T: Serialize>(value: &T) -> String {
+pub fn table(value: &dyn Serialize) -> String {
     table_of(serde_json::to_value(value).expect("plain data becomes JSON"))
 }
 
@@ -231,7 +232,7 @@ mod tests {
             .as_array()
             .unwrap()
             .iter()
-            .map(yaml_item)
+            .map(|item| yaml_item(item))
             .collect();
         let back: Value = serde_saphyr::from_str(&format!("objects:\n{items}")).unwrap();
         assert_eq!(back["objects"], value["objects"]);

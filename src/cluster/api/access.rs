@@ -4,13 +4,15 @@ use crate::cluster::{Cluster, ClusterError, api_tokens::ApiTokens};
 
 impl Cluster {
     /// The API tokens that all members accept; fails without a membership.
-    pub(crate) fn api_tokens(&self) -> Result<ApiTokens, ClusterError> {
+    #[doc(hidden)]
+    pub fn api_tokens(&self) -> Result<ApiTokens, ClusterError> {
         self.link().map(ApiTokens)
     }
 
     /// For a node without a running membership: fails if it has one on disk, as it does during a
     /// role switch.
-    pub(crate) fn check_not_between_roles(&self) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub fn check_not_between_roles(&self) -> Result<(), ClusterError> {
         match Cluster::role_on_disk(self.inner.parts.repo.dir()) {
             Ok(Some(_)) => Err(ClusterError::Busy {
                 what: "this member is starting or switching its role",

@@ -32,7 +32,7 @@ const MIN_TOKEN_TTL_MS: u64 = 60_000;
 /// The memory and disk space that a worker needs, in bytes, and the window over which they are
 /// sampled.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AutoRole {
+pub struct AutoRole {
     pub memory: u64,
     pub disk: u64,
     pub window: Duration,
@@ -76,7 +76,7 @@ impl AutoRole {
 }
 
 /// The source of the join token for a node's next role.
-pub(crate) enum Credential {
+pub enum Credential {
     Secret(Enrolment),
     Token(Box<dyn Fn() -> Option<Token> + Send + Sync>),
 }
@@ -108,7 +108,8 @@ impl Credential {
 
 impl Cluster {
     /// Adjusts this node's role to its resources until it stops. A master stays a master.
-    pub(crate) async fn follow_resources(
+    #[doc(hidden)]
+    pub async fn follow_resources(
         self,
         needs: AutoRole,
         credential: Credential,
@@ -142,7 +143,7 @@ impl Cluster {
             if obstacle != logged
                 && let Some(reason) = &obstacle
             {
-                tracing::warn!("given its resources this node should be a {role}, but {reason}");
+                warn!("given its resources this node should be a {role}, but {reason}");
             }
             logged = obstacle;
         }
@@ -179,7 +180,7 @@ impl Cluster {
         }
 
         let next = credential.admit(link, role).await?;
-        tracing::info!(%role, "switching this node's role to match its resources");
+        info!(%role, "switching this node's role to match its resources");
         link.switch_role(next).await
     }
 
@@ -209,7 +210,7 @@ async fn drain(link: &Link, has_copies: bool) -> Result<(), ClusterError> {
     }
     response?;
 
-    tracing::info!("this worker lacks resources; draining it");
+    info!("this worker lacks resources; draining it");
     Ok(())
 }
 

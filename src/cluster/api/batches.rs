@@ -19,7 +19,7 @@ use crate::cluster::tasks::{
 use crate::cluster::{Cluster, ClusterError};
 
 /// A task to submit.
-pub(crate) struct NewTask {
+pub struct NewTask {
     pub kind: String,
     pub input: Option<Cid>,
     pub params: BTreeMap<String, String>,
@@ -28,7 +28,7 @@ pub(crate) struct NewTask {
 
 /// How the tasks of a batch are submitted.
 #[derive(Clone, Copy)]
-pub(crate) struct BatchOptions {
+pub struct BatchOptions {
     pub via: Via,
     /// As for [`Cluster::submit`].
     pub timeout: Duration,
@@ -39,7 +39,7 @@ pub(crate) struct BatchOptions {
 }
 
 /// The result of an accepted submission: its receipts, or the task's record.
-pub(crate) enum Accepted {
+pub enum Accepted {
     Receipts {
         accepted: Box<Receipt>,
         outcome: Option<Box<Receipt>>,
@@ -57,7 +57,8 @@ enum Queued {
 impl Cluster {
     /// Submits tasks, each of which is accepted or refused on its own; returns their ids and
     /// results in order.
-    pub(crate) async fn submit_batch(
+    #[doc(hidden)]
+    pub async fn submit_batch(
         &self,
         tasks: Vec<NewTask>,
         options: BatchOptions,

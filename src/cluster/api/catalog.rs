@@ -17,10 +17,9 @@ use crate::cluster::raft::State;
 use crate::cluster::state::{command::MAX_ENTRY_BYTES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
-pub(crate) use crate::cluster::link::catalog_messages::{
-    ListedPin, PinDetails, PinList, PinQuery, Site,
-};
-pub(crate) use crate::cluster::state::catalog::*;
+pub(crate) use crate::cluster::link::catalog_messages::PinList;
+pub use crate::cluster::link::catalog_messages::{ListedPin, PinDetails, PinQuery, Site};
+pub use crate::cluster::state::catalog::*;
 
 /// The time that a holder gets to walk a DAG.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,7 +43,8 @@ fn log_chunks<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
 
 impl Cluster {
     /// Keeps DAGs for an owner, whatever users and other owners do with the same CIDs.
-    pub(crate) async fn hold_pins(
+    #[doc(hidden)]
+    pub async fn hold_pins(
         &self,
         owner: &Owner,
         cids: Vec<Cid>,
@@ -63,7 +63,8 @@ impl Cluster {
     }
 
     /// Removes an owner's entries of these CIDs, or all its entries.
-    pub(crate) async fn release_pins(
+    #[doc(hidden)]
+    pub async fn release_pins(
         &self,
         owner: &Owner,
         cids: Option<Vec<Cid>>,
@@ -108,7 +109,8 @@ impl Cluster {
     }
 
     /// Removes an owner's pins of these CIDs that have this name.
-    pub(crate) async fn release_named(
+    #[doc(hidden)]
+    pub async fn release_named(
         &self,
         owner: &Owner,
         cids: Vec<Cid>,
@@ -133,7 +135,8 @@ impl Cluster {
     }
 
     /// As [`Change::Put`], for any number of entries.
-    pub(crate) async fn put_entries(
+    #[doc(hidden)]
+    pub async fn put_entries(
         &self,
         entries: Vec<Entry>,
         pool: Option<Pool>,
@@ -150,7 +153,8 @@ impl Cluster {
     }
 
     /// Commits one change to the catalog through the leader.
-    pub(crate) async fn change_catalog(&self, change: Change) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub async fn change_catalog(&self, change: Change) -> Result<(), ClusterError> {
         // The log keeps a limited number of request ids for deduplication. `Settle` needs none,
         // because it names the state that it applies to.
         let id = if matches!(change, Change::Settle { .. }) {
@@ -173,24 +177,24 @@ impl Cluster {
             .await
     }
 
-    pub(crate) async fn entry(&self, id: EntryId) -> Result<Option<Entry>, ClusterError> {
+    #[doc(hidden)]
+    pub async fn entry(&self, id: EntryId) -> Result<Option<Entry>, ClusterError> {
         match self.ask_catalog(CatalogRequest::Get(id)).await? {
             CatalogResponse::Get(entry) => Ok(entry.map(|entry| *entry)),
             _ => Err(unexpected(self.link()?.peer)),
         }
     }
 
-    pub(crate) async fn list_pins(&self, query: PinQuery) -> Result<PinList, ClusterError> {
+    #[doc(hidden)]
+    pub async fn list_pins(&self, query: PinQuery) -> Result<PinList, ClusterError> {
         match self.ask_catalog(CatalogRequest::List(query)).await? {
             CatalogResponse::List(list) => Ok(list),
             _ => Err(unexpected(self.link()?.peer)),
         }
     }
 
-    pub(crate) async fn pin_requests(
-        &self,
-        query: RequestQuery,
-    ) -> Result<RequestPage, ClusterError> {
+    #[doc(hidden)]
+    pub async fn pin_requests(&self, query: RequestQuery) -> Result<RequestPage, ClusterError> {
         match self.ask_catalog(CatalogRequest::Requests(query)).await? {
             CatalogResponse::Requests(page) => Ok(page),
             _ => Err(unexpected(self.link()?.peer)),
@@ -199,7 +203,8 @@ impl Cluster {
 
     /// A pin's status with its holds, zones and addresses. A leader of an earlier release reports
     /// only the status.
-    pub(crate) async fn pin_details(&self, cid: Cid) -> Result<Option<PinDetails>, ClusterError> {
+    #[doc(hidden)]
+    pub async fn pin_details(&self, cid: Cid) -> Result<Option<PinDetails>, ClusterError> {
         match self.ask_catalog(CatalogRequest::Details(cid)).await {
             Ok(CatalogResponse::Details(details)) => Ok(details),
             Ok(_) => Err(unexpected(self.link()?.peer)),
@@ -219,7 +224,8 @@ impl Cluster {
 
     /// The replication progress of a pending entry; on masters only. Also passes the origins of a
     /// pin request to its holders.
-    pub(crate) async fn progress(&self, entry: &Entry) -> Result<Progress, ClusterError> {
+    #[doc(hidden)]
+    pub async fn progress(&self, entry: &Entry) -> Result<Progress, ClusterError> {
         let Some(status) = self.pin_status(entry.cid).await? else {
             return Ok(Progress::default());
         };
@@ -311,26 +317,30 @@ impl Cluster {
     }
 
     /// This member's capacity, with a zone.
-    pub(crate) fn site(&self, zone: Option<String>) -> Site {
+    #[doc(hidden)]
+    pub fn site(&self, zone: Option<String>) -> Site {
         Site {
             zone,
             capacity: resources::usable(&self.inner.parts.repo, 0).disk_total,
         }
     }
 
-    pub(crate) async fn publish_site(&self, site: Site) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub async fn publish_site(&self, site: Site) -> Result<(), ClusterError> {
         self.ask_catalog(CatalogRequest::Site(site)).await.map(drop)
     }
 
     /// The replicated state, while this member leads.
-    pub(crate) fn state_as_leader(&self) -> Option<State> {
+    #[doc(hidden)]
+    pub fn state_as_leader(&self) -> Option<State> {
         self.raft()
             .filter(|raft| *raft.watch_leads().borrow())
             .map(|raft| raft.state().clone())
     }
 
     /// The cluster's time after `span`, in milliseconds since 1970.
-    pub(crate) fn time_in(&self, span: Duration) -> u64 {
+    #[doc(hidden)]
+    pub fn time_in(&self, span: Duration) -> u64 {
         self.inner
             .parts
             .clock

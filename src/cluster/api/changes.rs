@@ -12,7 +12,7 @@ use crate::cluster::state::{Event, PinId, group::Group, rows::Table};
 use crate::cluster::{Certificate, Cluster, ClusterError, TaskId, TaskRecord, TaskState};
 
 /// A change of the replicated state.
-pub(crate) enum Change {
+pub enum Change {
     /// A member was admitted, changed or removed.
     Members,
     /// A task has entered `state`. Its `record` may be ahead of that, or deleted.
@@ -95,7 +95,8 @@ fn pin(applied: &State, id: PinId, cid: Cid) -> Option<Change> {
 
 impl Cluster {
     /// On a master, the changes from now on.
-    pub(crate) fn changes(&self) -> Option<impl Stream<Item = Change> + Send + use<>> {
+    #[doc(hidden)]
+    pub fn changes(&self) -> Option<impl Stream<Item = Change> + Send + use<>> {
         let raft = self.raft()?;
         Some(
             BroadcastStream::new(raft.events()).filter_map(move |event| {
@@ -109,7 +110,8 @@ impl Cluster {
 
     /// On a master, the final states of the tasks that end from now on. It reads no records, and a
     /// slow reader misses some.
-    pub(crate) fn task_ends(&self) -> Option<impl Stream<Item = TaskState> + Send + use<>> {
+    #[doc(hidden)]
+    pub fn task_ends(&self) -> Option<impl Stream<Item = TaskState> + Send + use<>> {
         Some(
             BroadcastStream::new(self.raft()?.events()).filter_map(|event| {
                 future::ready(match event {
@@ -121,7 +123,8 @@ impl Cluster {
     }
 
     /// The known masters, the leader first.
-    pub(crate) fn master_peers(&self) -> Vec<PeerId> {
+    #[doc(hidden)]
+    pub fn master_peers(&self) -> Vec<PeerId> {
         let Ok(link) = self.link() else {
             return Vec::new();
         };
@@ -133,7 +136,8 @@ impl Cluster {
     }
 
     /// Checks that `peer` is a member by this certificate; only masters know of removals.
-    pub(crate) async fn verify_member(
+    #[doc(hidden)]
+    pub async fn verify_member(
         &self,
         peer: PeerId,
         certificate: &Certificate,
@@ -144,7 +148,8 @@ impl Cluster {
     }
 
     /// Whether this node is a master without other masters or workers.
-    pub(crate) fn is_only_member(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_only_member(&self) -> bool {
         self.raft()
             .is_some_and(|raft| raft.state().meta().is_ok_and(|meta| meta.members == 1))
     }

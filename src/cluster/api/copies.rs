@@ -16,7 +16,8 @@ impl Cluster {
     /// Waits until a held root has its target of copies, or as many as the live members can keep,
     /// and at least one. It outlasts a change of leader, and has no timeout. The caller tells its
     /// user if copies are lacking.
-    pub(crate) async fn wait_for_copies(&self, root: Cid) -> Result<PinStatus, ClusterError> {
+    #[doc(hidden)]
+    pub async fn wait_for_copies(&self, root: Cid) -> Result<PinStatus, ClusterError> {
         let started = time::now();
         let mut last_activity = started;
 

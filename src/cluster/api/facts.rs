@@ -18,7 +18,8 @@ const PUBLISH_BACKOFF: Backoff = Backoff {
 
 impl Cluster {
     /// Publishes these facts in each membership of this node.
-    pub(crate) fn describe(&self, facts: Facts) {
+    #[doc(hidden)]
+    pub fn describe(&self, facts: Facts) {
         let cluster = self.clone();
         let mut roles = self.watch_role();
         self.inner
@@ -39,7 +40,8 @@ impl Cluster {
     }
 
     /// The members' names and labels; empty if no master answers.
-    pub(crate) async fn member_facts(&self) -> BTreeMap<PeerId, Facts> {
+    #[doc(hidden)]
+    pub async fn member_facts(&self) -> BTreeMap<PeerId, Facts> {
         let Ok(link) = self.link() else {
             return BTreeMap::new();
         };
@@ -47,12 +49,14 @@ impl Cluster {
     }
 
     /// The current leechers, and whether there are too many to record them all.
-    pub(crate) async fn leechers(&self) -> Result<(BTreeMap<PeerId, Leecher>, bool), ClusterError> {
+    #[doc(hidden)]
+    pub async fn leechers(&self) -> Result<(BTreeMap<PeerId, Leecher>, bool), ClusterError> {
         Box::pin(contacts::list(&*self.link()?)).await
     }
 
     /// The member with this name or peer ID.
-    pub(crate) async fn resolve_member(&self, name: &str) -> Result<PeerId, ClusterError> {
+    #[doc(hidden)]
+    pub async fn resolve_member(&self, name: &str) -> Result<PeerId, ClusterError> {
         Box::pin(facts::resolve(&*self.link()?, name)).await
     }
 }
@@ -64,9 +68,9 @@ async fn publish(link: &Link, facts: &Facts) {
         match link.call_leader(request, REQUEST_TIMEOUT).await {
             Ok(_) => return,
             Err(error @ ClusterError::Refused { .. }) if error.kind() == Kind::Invalid => {
-                return tracing::warn!(%error, "the cluster refused to record this member's name");
+                return warn!(%error, "the cluster refused to record this member's name");
             }
-            Err(error) => tracing::debug!(%error, "failed to record this member's name, retrying"),
+            Err(error) => debug!(%error, "failed to record this member's name, retrying"),
         }
         retry.wait().await;
     }

@@ -30,7 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A node with static settings for its cluster.
 #[derive(Clone)]
-pub(crate) struct Enrolment {
+pub struct Enrolment {
     cluster: Cluster,
     founding: Arc<Founding>,
 }
@@ -38,7 +38,8 @@ pub(crate) struct Enrolment {
 impl Cluster {
     /// Prepares to join or found a cluster, and starts answering the nodes that prove the shared
     /// secret.
-    pub(crate) fn enrolment(&self, options: FoundingOptions) -> Result<Enrolment, ClusterError> {
+    #[doc(hidden)]
+    pub fn enrolment(&self, options: FoundingOptions) -> Result<Enrolment, ClusterError> {
         let parts = &self.inner.parts;
         let cluster = self.clone();
         self.inner
@@ -80,7 +81,8 @@ impl Cluster {
     }
 
     /// Refuses an operator's `cluster init` where the masters found the cluster by themselves.
-    pub(crate) fn check_may_init(&self) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub fn check_may_init(&self) -> Result<(), ClusterError> {
         self.check_not_member()?;
 
         let reason = "`cluster.expect` is set, so the masters create the cluster automatically, \
@@ -116,7 +118,7 @@ impl Enrolment {
                     since = time::now();
                     warn_after = WARNING_DELAY;
                 } else if since.elapsed() >= warn_after {
-                    tracing::warn!("{obstacle}; trying again");
+                    warn!("{obstacle}; trying again");
                     warn_after += WARNING_INTERVAL;
                 }
 
@@ -159,7 +161,7 @@ impl Enrolment {
                     Decision::Vote(vote) => {
                         founding.save(Stage::Voting(vote.clone()))?;
                         if let Some(vote) = vote {
-                            tracing::info!(founder = %vote.founder, "voting for a founder");
+                            info!(founder = %vote.founder, "voting for a founder");
                         }
                     }
                 }
@@ -177,7 +179,7 @@ impl Enrolment {
     }
 
     async fn found(&self) -> Result<(), ClusterError> {
-        tracing::info!("this master founds the cluster");
+        info!("this master founds the cluster");
         let result = self.cluster.init_with(self.founding.options.timing).await;
         if let Err(error) = result
             && self.cluster.membership().is_none()
@@ -208,7 +210,7 @@ impl Enrolment {
         let mut retry = retry::Retry::new(retry::SERVICE);
         while !self.cluster.inner.has_left.load(Ordering::Relaxed) {
             if let Err(error) = self.complete().await {
-                return tracing::error!(%error, "failed to rejoin the cluster");
+                return error!(%error, "failed to rejoin the cluster");
             }
 
             if let Ok(link) = self.cluster.link() {

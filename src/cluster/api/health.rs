@@ -15,6 +15,12 @@ use crate::cluster::model::{
 use crate::cluster::{Alert, Cluster, ClusterError};
 
 impl Cluster {
+    /// For tests: sets this node's clock ahead, or behind if negative.
+    #[doc(hidden)]
+    pub fn set_clock_wrong(&self, by_ms: i64) {
+        self.inner.parts.clock.wall().set_wrong(by_ms);
+    }
+
     /// The cluster's current status; workers and leechers ask a master.
     ///
     /// # Errors
@@ -81,7 +87,8 @@ impl Cluster {
     }
 
     /// As [`Cluster::alerts`], without waiting for an election; none if the leader does not answer.
-    pub(crate) async fn alerts_at_once(&self) -> Vec<Alert> {
+    #[doc(hidden)]
+    pub async fn alerts_at_once(&self) -> Vec<Alert> {
         let Ok(link) = self.link() else {
             return Vec::new();
         };
@@ -107,13 +114,15 @@ impl Cluster {
     }
 
     /// A warning with its remedy, if this member's join addresses lead to another cluster.
-    pub(crate) fn stranding(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn stranding(&self) -> Option<String> {
         self.link().ok()?.stranding()
     }
 
     /// The problems that a status shows. Without a leader they name the masters that have lost
     /// their repos.
-    pub(crate) async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
+    #[doc(hidden)]
+    pub async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
         let request = RpcRequest::Members(MembersRequest::Wiped);
         if status.leader.is_none()
             && let Ok(link) = self.link()
@@ -146,7 +155,8 @@ impl Cluster {
 
     /// On a master, sets the metric of the alert `no-leader`. This needs a status call, because a
     /// follower only remembers its last leader.
-    pub(crate) async fn measure_leader(&self) {
+    #[doc(hidden)]
+    pub async fn measure_leader(&self) {
         let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else {
             return;
         };

@@ -13,9 +13,7 @@ use crate::cluster::link::{
 use crate::cluster::state::{PinId, catalog::EntryId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
-pub(crate) use crate::cluster::link::hold_messages::{
-    ClusterHolds, ExpiringPin, RootUsage, StrongerPin,
-};
+pub use crate::cluster::link::hold_messages::{ClusterHolds, ExpiringPin, RootUsage, StrongerPin};
 
 /// The timeout of calls for which members walk DAGs.
 const WALK_TIMEOUT: Duration = Duration::from_millis(WAIT_MS as u64);
@@ -25,7 +23,8 @@ const IDS_PER_CALL: usize = 500;
 
 impl Cluster {
     /// The holds on a CID, and on the roots that contain it.
-    pub(crate) async fn why(&self, cid: Cid) -> Result<ClusterHolds, ClusterError> {
+    #[doc(hidden)]
+    pub async fn why(&self, cid: Cid) -> Result<ClusterHolds, ClusterError> {
         match self.ask_holds(HoldsRequest::Why(cid), WALK_TIMEOUT).await? {
             HoldsResponse::Why(holds) => Ok(holds),
             _ => Err(unexpected(self.link()?.peer)),
@@ -33,7 +32,8 @@ impl Cluster {
     }
 
     /// A page of the held roots, and the cursor of the next page if there may be one.
-    pub(crate) async fn usage(
+    #[doc(hidden)]
+    pub async fn usage(
         &self,
         after: Option<PinId>,
     ) -> Result<(Vec<RootUsage>, Option<PinId>), ClusterError> {
@@ -47,7 +47,8 @@ impl Cluster {
     }
 
     /// The user's pins that have more copies than [`Cluster::pin_add_to`] would ask for.
-    pub(crate) async fn stronger_pins(
+    #[doc(hidden)]
+    pub async fn stronger_pins(
         &self,
         cids: &[Cid],
         pool: Pool,
@@ -68,10 +69,8 @@ impl Cluster {
     }
 
     /// The pins among `ids` that have an expiry; none if the leader runs an earlier release.
-    pub(crate) async fn expiring_pins(
-        &self,
-        ids: &[EntryId],
-    ) -> Result<Vec<ExpiringPin>, ClusterError> {
+    #[doc(hidden)]
+    pub async fn expiring_pins(&self, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, ClusterError> {
         let mut expiring = Vec::new();
         for part in ids.chunks(IDS_PER_CALL) {
             match self
@@ -89,7 +88,8 @@ impl Cluster {
 
     /// The buckets on which the replicas of these holders depend; holders that do not answer are
     /// left out.
-    pub(crate) async fn buckets_of_copies(
+    #[doc(hidden)]
+    pub async fn buckets_of_copies(
         &self,
         root: Cid,
         holders: Vec<PeerId>,
@@ -104,7 +104,8 @@ impl Cluster {
     }
 
     /// The buckets to which several members archive; `None` if no leader answers promptly.
-    pub(crate) async fn shared_buckets(&self) -> Option<BTreeMap<String, Vec<PeerId>>> {
+    #[doc(hidden)]
+    pub async fn shared_buckets(&self) -> Option<BTreeMap<String, Vec<PeerId>>> {
         let link = self.link().ok()?;
         let call = link.call_leader(
             RpcRequest::Holds(Box::new(HoldsRequest::SharedBuckets)),
@@ -123,7 +124,8 @@ impl Cluster {
 
     /// Reserves the pin requests of a name for this member's own token, or frees them. Returns the
     /// other member that has the name; none if the leader runs an earlier release.
-    pub(crate) async fn claim_account(
+    #[doc(hidden)]
+    pub async fn claim_account(
         &self,
         name: &str,
         is_claimed: bool,

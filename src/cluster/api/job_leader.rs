@@ -13,7 +13,7 @@ use crate::base::{
     Cid, HasKind, Kind, PeerId, Role,
     retry::{self, Retry},
 };
-pub(crate) use crate::cluster::jobs::{JobCall, JobRow, JobRows};
+pub use crate::cluster::jobs::{JobCall, JobRow, JobRows};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse, pin_messages::PinStatus, unexpected,
 };
@@ -44,7 +44,7 @@ const HOLDS_PER_ENTRY: usize = 16;
 
 /// Access to the log during one term of this node as the leader. The term acts as a fence: after
 /// it, every write fails.
-pub(crate) struct JobLeader {
+pub struct JobLeader {
     services: Arc<Services>,
     tasks: Arc<TaskServer>,
     term: u64,
@@ -52,11 +52,8 @@ pub(crate) struct JobLeader {
 
 impl Cluster {
     /// Sends a request to the job service on the leader, which may wait up to `wait_ms` to answer.
-    pub(crate) async fn call_jobs(
-        &self,
-        request: String,
-        wait_ms: u32,
-    ) -> Result<String, ClusterError> {
+    #[doc(hidden)]
+    pub async fn call_jobs(&self, request: String, wait_ms: u32) -> Result<String, ClusterError> {
         let link = self.link()?;
         let limit = REQUEST_TIMEOUT + Duration::from_millis(wait_ms.into());
         match link
@@ -70,7 +67,8 @@ impl Cluster {
 
     /// On the leader: answers a verified member's job request that did not arrive by the cluster's
     /// RPC.
-    pub(crate) async fn answer_jobs(
+    #[doc(hidden)]
+    pub async fn answer_jobs(
         &self,
         from: &Certificate,
         request: String,
@@ -86,7 +84,8 @@ impl Cluster {
 
     /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold, as a whole or as a
     /// part.
-    pub(crate) async fn pin_status_without_jobs(
+    #[doc(hidden)]
+    pub async fn pin_status_without_jobs(
         &self,
         root: Cid,
     ) -> Result<Option<PinStatus>, ClusterError> {
@@ -118,7 +117,8 @@ impl Cluster {
     }
 
     /// The handle for the current term, if this node is the leader.
-    pub(crate) fn job_leader(&self) -> Option<JobLeader> {
+    #[doc(hidden)]
+    pub fn job_leader(&self) -> Option<JobLeader> {
         let services = self.services().ok()?;
         let tasks = services.master.as_ref()?.tasks.clone();
         let status = tasks.raft.status();
@@ -130,7 +130,8 @@ impl Cluster {
     }
 
     /// Waits until this node leads and has applied all earlier entries.
-    pub(crate) async fn lead_jobs(&self) -> Option<JobLeader> {
+    #[doc(hidden)]
+    pub async fn lead_jobs(&self) -> Option<JobLeader> {
         let mut roles = self.watch_role();
         let mut retry = Retry::new(retry::REQUEST);
         loop {

@@ -22,7 +22,7 @@ const MASTER_NEEDS_LEADER: &str = "a master can leave only with its daemon runni
     `ipfs-kit cluster recover --confirm` first";
 
 /// The end of this node's membership.
-pub(crate) struct Departure {
+pub struct Departure {
     pub cluster: ClusterId,
     /// Whether the cluster's log may still list this node.
     pub is_unconfirmed: bool,
@@ -40,7 +40,8 @@ impl Cluster {
     }
 
     /// As [`Cluster::leave`], and tells whether a master has confirmed it.
-    pub(crate) async fn depart(&self, force: bool) -> Result<Departure, ClusterError> {
+    #[doc(hidden)]
+    pub async fn depart(&self, force: bool) -> Result<Departure, ClusterError> {
         let cluster = self.clone();
         let (done, result) = oneshot::channel();
         // Once the membership has ended in the log it must end here too, even if the caller's
@@ -91,7 +92,8 @@ impl Cluster {
     }
 
     /// Ends the membership in the repo of a node without a network.
-    pub(crate) async fn leave_offline(repo: &Repo) -> Result<Departure, ClusterError> {
+    #[doc(hidden)]
+    pub async fn leave_offline(repo: &Repo) -> Result<Departure, ClusterError> {
         let file = member_file::load(repo.dir())?.ok_or(ClusterError::NotMember)?;
         if file.role == Role::Master {
             return Err(refused(Kind::Conflict, MASTER_NEEDS_LEADER));
@@ -125,7 +127,7 @@ impl Cluster {
             return Ok(());
         }
 
-        tracing::warn!(
+        warn!(
             "keeping the replicas of this node's earlier membership as local pins named `cluster`"
         );
         pin_copies(repo).await

@@ -33,12 +33,14 @@ const SWITCH_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
 impl Cluster {
     /// Whether this node has founded its cluster, and no master or worker has ever joined it.
-    pub(crate) fn is_lone_founder(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_lone_founder(&self) -> bool {
         self.link().is_ok_and(|link| link.is_lone_founder())
     }
 
     /// The masters in the log, as far as this node has applied it; none unless it is a master.
-    pub(crate) fn logged_masters(&self) -> Vec<PeerId> {
+    #[doc(hidden)]
+    pub fn logged_masters(&self) -> Vec<PeerId> {
         let members = self
             .link()
             .ok()
@@ -187,9 +189,7 @@ impl Cluster {
                 .await
                 .is_err()
         {
-            tracing::debug!(
-                "this node's tasks were not returned in time; they wait for their leases"
-            );
+            debug!("this node's tasks were not returned in time; they wait for their leases");
         }
 
         let Some(side) = &link.master else { return };
@@ -202,7 +202,7 @@ impl Cluster {
             tokio::time::timeout(SETTLE_TIMEOUT, side.raft.settled()).await,
             Ok(Ok(()))
         ) {
-            tracing::warn!(
+            warn!(
                 "a change of the voting masters is not complete; the others may need this master \
                  to elect a leader"
             );
@@ -210,8 +210,8 @@ impl Cluster {
 
         match tokio::time::timeout(STOP_TIMEOUT, transfer_leader(&link, None)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "failed to transfer the leadership"),
-            Err(_) => tracing::debug!("the leadership transfer timed out"),
+            Ok(Err(error)) => debug!(%error, "failed to transfer the leadership"),
+            Err(_) => debug!("the leadership transfer timed out"),
         }
     }
 
@@ -308,15 +308,15 @@ impl Cluster {
         let mut retry = Retry::new(retry::SERVICE);
         loop {
             match self.join(addrs.clone(), &next.token, next.role).await {
-                Ok(()) => return tracing::info!(role = %next.role, "this node has joined again"),
+                Ok(()) => return info!(role = %next.role, "this node has joined again"),
                 Err(ClusterError::AlreadyMember { .. } | ClusterError::Stopped) => return,
                 Err(error) if error.kind() == Kind::Offline => {
-                    tracing::debug!(%error, "no master admits this node yet")
+                    debug!(%error, "no master admits this node yet")
                 }
                 Err(error) => {
-                    tracing::error!(%error, role = %next.role, "failed to rejoin; join with a new token");
+                    error!(%error, role = %next.role, "failed to rejoin; join with a new token");
                     if let Err(error) = member_file::remove(repo.dir()) {
-                        tracing::error!(%error, "failed to remove the former membership's files");
+                        error!(%error, "failed to remove the former membership's files");
                     }
                     return;
                 }

@@ -3,7 +3,7 @@
 
 mod access;
 pub mod auto_role;
-pub(crate) mod batches;
+pub mod batches;
 pub mod catalog;
 pub mod changes;
 mod copies;

@@ -17,14 +17,16 @@ use crate::cluster::state::{
 use crate::cluster::{Cluster, ClusterError};
 use crate::dag::parts::Part;
 
-pub(crate) use crate::cluster::link::part_messages::{Location, PartLimits, PartsSummary};
+pub use crate::cluster::link::part_messages::PartsSummary;
+pub(crate) use crate::cluster::link::part_messages::{Location, PartLimits};
 
 /// Readers have other ways to find content, so they do not wait long for a leader.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// The size limits for the parts of pins in `pool`; `None` while the cluster cannot keep parts.
-    pub(crate) async fn part_limits(&self, pool: Pool) -> Result<Option<PartLimits>, ClusterError> {
+    #[doc(hidden)]
+    pub async fn part_limits(&self, pool: Pool) -> Result<Option<PartLimits>, ClusterError> {
         let link = self.link()?;
         match ask(&link, PartsRequest::Limits(pool), REQUEST_TIMEOUT).await {
             Ok(PartsResponse::Limits(limits)) => Ok(limits),
@@ -36,7 +38,8 @@ impl Cluster {
 
     /// Adds a hold whose root is kept in these parts, or in those that it has already. The caller
     /// has given the parts to the cluster.
-    pub(crate) async fn hold_spread(
+    #[doc(hidden)]
+    pub async fn hold_spread(
         &self,
         entry: Entry,
         pool: Option<Pool>,
@@ -54,7 +57,8 @@ impl Cluster {
     }
 
     /// The members that hold a root and its parts. This node also learns their addresses.
-    pub(crate) async fn locate(&self, cid: Cid) -> Result<Location, ClusterError> {
+    #[doc(hidden)]
+    pub async fn locate(&self, cid: Cid) -> Result<Location, ClusterError> {
         let link = self.link()?;
         let (location, addresses) =
             match ask(&link, PartsRequest::Locate(cid), LOCATE_TIMEOUT).await {

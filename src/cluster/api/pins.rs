@@ -119,7 +119,8 @@ impl Cluster {
 
     /// A warning if pins fall below their target without the member of this peer id or node id;
     /// `None` is this node.
-    pub(crate) async fn removal_warning(&self, member: Option<&str>) -> Option<String> {
+    #[doc(hidden)]
+    pub async fn removal_warning(&self, member: Option<&str>) -> Option<String> {
         let link = self.link().ok()?;
         let node = match member {
             None => link.node?,

@@ -9,12 +9,14 @@ use crate::net::Privacy;
 
 impl Cluster {
     /// The privacy with which the node of the repo at `dir` starts.
-    pub(crate) fn privacy_on_disk(dir: &Path) -> Privacy {
+    #[doc(hidden)]
+    pub fn privacy_on_disk(dir: &Path) -> Privacy {
         privacy_marks::load(dir)
     }
 
     /// Applies the node's own setting `cluster.private`, which counts only outside a cluster.
-    pub(crate) fn preset_privacy(dir: &Path, is_private: bool) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub fn preset_privacy(dir: &Path, is_private: bool) -> Result<(), ClusterError> {
         if member_file::load(dir)?.is_some() {
             return Ok(());
         }
@@ -27,13 +29,15 @@ impl Cluster {
         privacy_marks::save(dir, privacy)
     }
 
-    pub(crate) fn privacy(&self) -> Privacy {
+    #[doc(hidden)]
+    pub fn privacy(&self) -> Privacy {
         self.inner.parts.net.filter().privacy()
     }
 
     /// Raises this node's privacy to at least this level. A cluster gets the privacy of its
     /// founder.
-    pub(crate) fn raise_privacy(&self, privacy: Privacy) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub fn raise_privacy(&self, privacy: Privacy) -> Result<(), ClusterError> {
         let Dependencies { net, repo, .. } = &self.inner.parts;
         privacy_marks::apply(net, repo.dir(), self.privacy().max(privacy))
     }
@@ -52,20 +56,23 @@ impl Cluster {
     }
 
     /// Warnings about the ways in which this member's content could leak.
-    pub(crate) fn privacy_warnings(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn privacy_warnings(&self) -> Vec<String> {
         self.services()
             .map(|services| services.roster.warnings())
             .unwrap_or_default()
     }
 
     /// Whether this member admits only its masters, because no leader has named the others yet.
-    pub(crate) fn awaits_roster(&self) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_roster(&self) -> bool {
         self.services()
             .is_ok_and(|services| services.roster.is_waiting())
     }
 
     /// The connected members of earlier releases, which serve content to any peer.
-    pub(crate) fn outdated_members(&self) -> Vec<PeerId> {
+    #[doc(hidden)]
+    pub fn outdated_members(&self) -> Vec<PeerId> {
         self.services()
             .map(|services| services.roster.outdated_members())
             .unwrap_or_default()

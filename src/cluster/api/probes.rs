@@ -8,7 +8,8 @@ use crate::cluster::{Cluster, ClusterError};
 impl Cluster {
     /// Succeeds if a leader confirms its majority now. A master also waits until it has applied the
     /// committed log.
-    pub(crate) async fn check_leader(&self) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub async fn check_leader(&self) -> Result<(), ClusterError> {
         let link = self.link()?;
         if link.master.is_some() {
             return Box::pin(link.catch_up(status_limit(&link))).await;
@@ -22,7 +23,8 @@ impl Cluster {
     }
 
     /// On a master, adds the present values of Raft and of the replicated state to `registry`.
-    pub(crate) fn sample(&self, registry: &mut Registry) {
+    #[doc(hidden)]
+    pub fn sample(&self, registry: &mut Registry) {
         let Some(master) = self
             .services()
             .ok()
@@ -32,7 +34,7 @@ impl Cluster {
         };
 
         if let Err(error) = master.sample(registry.sub_registry_with_prefix("cluster")) {
-            tracing::warn!(%error, "failed to read the cluster's state for the metrics");
+            warn!(%error, "failed to read the cluster's state for the metrics");
         }
     }
 }

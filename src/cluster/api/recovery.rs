@@ -72,7 +72,8 @@ impl Cluster {
     }
 
     /// Asks the masters whether this node was removed, and if so waits for its membership to end.
-    pub(crate) async fn was_removed(&self) -> bool {
+    #[doc(hidden)]
+    pub async fn was_removed(&self) -> bool {
         let Ok(link) = self.link() else { return true };
         connections::call_all_masters(&link).await;
         // A switch of roles begins with a removal too.
@@ -92,7 +93,8 @@ impl Cluster {
 
     /// As [`Cluster::join`], but a refusal is no error for a node that joins that cluster again by
     /// itself, or just has.
-    pub(crate) async fn join_unless_returning(
+    #[doc(hidden)]
+    pub async fn join_unless_returning(
         &self,
         addrs: Vec<Multiaddr>,
         token: &Token,
@@ -114,7 +116,8 @@ impl Cluster {
 
     /// Tries the join addresses whenever this member has no leader; they are the only way to find a
     /// restored master.
-    pub(crate) async fn retry_addresses(self, addrs: Vec<Multiaddr>) {
+    #[doc(hidden)]
+    pub async fn retry_addresses(self, addrs: Vec<Multiaddr>) {
         if addrs.is_empty() {
             return;
         }
@@ -149,6 +152,6 @@ async fn search(link: &Link, addrs: &[Multiaddr], dialled: &mut meeting::Dialled
     let found = meeting::foreign_master(link, dialled).await;
     let is_new = std::mem::replace(&mut *link.foreign_master.lock(), found).is_none();
     if is_new && let Some(problem) = link.stranding() {
-        tracing::error!("{problem}");
+        error!("{problem}");
     }
 }

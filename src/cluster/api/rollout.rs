@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::{Kind, PeerId};
-pub(crate) use crate::cluster::link::rollout_messages::Settling;
+pub use crate::cluster::link::rollout_messages::Settling;
 use crate::cluster::link::{
     Link, RpcRequest, RpcResponse,
     rollout_messages::{MAX_STOPPED, RolloutRequest, RolloutResponse},
@@ -17,13 +17,15 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
     /// Whether this node has joined as a master or worker, and has not settled since.
-    pub(crate) fn is_new_member(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_new_member(&self) -> bool {
         self.link().is_ok_and(|link| link.is_new())
     }
 
     /// Asks what this new member still waits for, continuing from the `last` answer. Once the
     /// member has settled, that is saved permanently.
-    pub(crate) async fn settle(&self, last: Option<Settling>) -> Result<Settling, ClusterError> {
+    #[doc(hidden)]
+    pub async fn settle(&self, last: Option<Settling>) -> Result<Settling, ClusterError> {
         let link = self.link()?;
         let after = match last {
             Some(Settling::Copies { after }) => after,
@@ -43,7 +45,8 @@ impl Cluster {
     }
 
     /// The reasons against stopping these members together, or against destroying their disks.
-    pub(crate) async fn objections_to_stop(
+    #[doc(hidden)]
+    pub async fn objections_to_stop(
         &self,
         names: &[String],
         destroy: bool,

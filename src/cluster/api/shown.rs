@@ -11,11 +11,8 @@ use crate::cluster::{Cluster, ClusterError};
 
 impl Cluster {
     /// Tells the leader that this member's gateway shows the links of `parent`.
-    pub(crate) async fn report_shown(
-        &self,
-        parent: Cid,
-        links: &[Cid],
-    ) -> Result<(), ClusterError> {
+    #[doc(hidden)]
+    pub async fn report_shown(&self, parent: Cid, links: &[Cid]) -> Result<(), ClusterError> {
         for part in links.chunks(LINKS_PER_REPORT) {
             self.ask_holds(HoldsRequest::Shown(parent, part.to_vec()), REQUEST_TIMEOUT)
                 .await?;
@@ -24,7 +21,8 @@ impl Cluster {
     }
 
     /// The reported ancestors of `cid`, its parent first. They are not verified.
-    pub(crate) async fn shown_above(&self, cid: Cid) -> Result<Vec<Cid>, ClusterError> {
+    #[doc(hidden)]
+    pub async fn shown_above(&self, cid: Cid) -> Result<Vec<Cid>, ClusterError> {
         match self
             .ask_holds(HoldsRequest::ShownAbove(cid), REQUEST_TIMEOUT)
             .await

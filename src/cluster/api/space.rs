@@ -23,7 +23,8 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::dag::outline::Fingerprint;
 use crate::store::pins::RootList;
 
-pub(crate) use crate::cluster::link::space_messages::{Collected, Needed, Verdict, Verdicts};
+pub(crate) use crate::cluster::link::space_messages::{Collected, Verdicts};
+pub use crate::cluster::link::space_messages::{Needed, Verdict};
 
 /// The roots of a call with more than this many are not measured; their holders refuse those that
 /// do not fit.
@@ -80,7 +81,7 @@ impl Cluster {
         proposal.await?;
 
         if let Err(error) = link.repo.pins().confirm_uploads(&uploads).await {
-            tracing::warn!(%error, "failed to confirm uploads; they stay held until the leader does");
+            warn!(%error, "failed to confirm uploads; they stay held until the leader does");
         }
         Ok(())
     }
@@ -159,7 +160,8 @@ impl Cluster {
 
     /// Whether the cluster can do without this node's blocks of `roots`. Outside a cluster all are
     /// unpinned.
-    pub(crate) async fn verdicts(&self, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
+    #[doc(hidden)]
+    pub async fn verdicts(&self, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
         if self.adopt_history_if_standalone().await? {
             return Ok(Verdicts {
                 each: vec![Verdict::Unpinned; roots.len()],
@@ -170,16 +172,15 @@ impl Cluster {
     }
 
     /// Which of these blocks the pins without a complete copy need.
-    pub(crate) async fn needed_blocks(
-        &self,
-        blocks: &[Fingerprint],
-    ) -> Result<Needed, ClusterError> {
+    #[doc(hidden)]
+    pub async fn needed_blocks(&self, blocks: &[Fingerprint]) -> Result<Needed, ClusterError> {
         needed::ask(&*self.link()?, blocks).await
     }
 
     /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are
     /// being copied.
-    pub(crate) async fn settle_uploads(&self) -> Result<bool, ClusterError> {
+    #[doc(hidden)]
+    pub async fn settle_uploads(&self) -> Result<bool, ClusterError> {
         let pins = self.inner.parts.repo.pins();
         if pins.is_list_empty(RootList::Uploads).map_err(storage)? {
             return Ok(false);
@@ -209,7 +210,8 @@ impl Cluster {
     }
 
     /// Collects garbage on all masters and workers; on masters only.
-    pub(crate) async fn collect_garbage(
+    #[doc(hidden)]
+    pub async fn collect_garbage(
         &self,
     ) -> Result<Vec<(PeerId, Result<Collected, ClusterError>)>, ClusterError> {
         let link = &*self.link()?;

@@ -181,7 +181,8 @@ impl Cluster {
 
     /// The handlers that would run an author's tasks of a kind now: one for each version, the one
     /// with the most slots first.
-    pub(crate) async fn handlers(
+    #[doc(hidden)]
+    pub async fn handlers(
         &self,
         kind: &str,
         author: PeerId,
@@ -198,7 +199,8 @@ impl Cluster {
     }
 
     /// Signs a task of this node whose deadline is `life` from now, but at least an hour.
-    pub(crate) async fn sign_task(
+    #[doc(hidden)]
+    pub async fn sign_task(
         &self,
         priority: u8,
         kind: &str,
@@ -219,7 +221,8 @@ impl Cluster {
     }
 
     /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for capacity.
-    pub(crate) async fn offer_task(&self, signed: &SignedSpec) -> Result<Submitted, ClusterError> {
+    #[doc(hidden)]
+    pub async fn offer_task(&self, signed: &SignedSpec) -> Result<Submitted, ClusterError> {
         let link = self.link()?;
         signed.spec.check(&link.cluster, link.log_ms())?;
         submit::offer(&self.services()?.submitter, signed, REQUEST_TIMEOUT).await

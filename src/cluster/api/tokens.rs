@@ -26,7 +26,7 @@ impl Cluster {
         );
 
         if let Err(error) = tokens::record(&link, &token).await {
-            tracing::warn!(
+            warn!(
                 %error,
                 "failed to record the new join token; it will be listed once there is a leader, \
                  and can be revoked by its text"

@@ -6,15 +6,13 @@ use crate::cluster::link::{
 };
 use crate::cluster::{Cluster, ClusterError};
 
-pub(crate) use crate::cluster::link::registry_messages::RegistryPage;
-pub(crate) use crate::cluster::state::registry::{Append, Position};
+pub use crate::cluster::link::registry_messages::RegistryPage;
+pub use crate::cluster::state::registry::{Append, Position};
 
 impl Cluster {
     /// The rows that follow `after`, with every change that was acknowledged before.
-    pub(crate) async fn registry_page(
-        &self,
-        after: Position,
-    ) -> Result<RegistryPage, ClusterError> {
+    #[doc(hidden)]
+    pub async fn registry_page(&self, after: Position) -> Result<RegistryPage, ClusterError> {
         match self.ask_registry(RegistryRequest::Read(after)).await {
             Ok(RpcResponse::Registry(page)) => Ok(page),
             Ok(_) => Err(unexpected(self.link()?.peer)),
@@ -24,7 +22,8 @@ impl Cluster {
     }
 
     /// Appends to the table. Returns false, and changes nothing, if another change came first.
-    pub(crate) async fn append_to_registry(&self, append: Append) -> Result<bool, ClusterError> {
+    #[doc(hidden)]
+    pub async fn append_to_registry(&self, append: Append) -> Result<bool, ClusterError> {
         match self
             .ask_registry(RegistryRequest::Append(Box::new(append)))
             .await

@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: usize = 16;
 
 /// A token without its secret.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ApiTokenRecord {
+pub struct ApiTokenRecord {
     pub name: String,
     #[serde(with = "serde_bytes")]
     pub sha256: [u8; 32],
@@ -67,7 +67,7 @@ impl Table for Imported {
 }
 
 /// The handle of the tables. Any member reads them; only masters change them.
-pub(crate) struct ApiTokens(pub(super) Arc<Link>);
+pub struct ApiTokens(pub(super) Arc<Link>);
 
 impl ApiTokens {
     /// The tokens' version, which differs after every change; `None` before the first.

@@ -174,7 +174,7 @@ impl Founding {
         let error = secrets.as_ref().err().map(ToString::to_string);
         let previous = std::mem::replace(&mut *self.secrets_error.lock(), error.clone());
         if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
-            tracing::warn!("nodes cannot join through this master with a secret: {error}");
+            warn!("nodes cannot join through this master with a secret: {error}");
         }
         secrets.unwrap_or_default()
     }

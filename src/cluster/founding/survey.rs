@@ -79,7 +79,7 @@ impl Founding {
             Some(Outsider::MemberOf(link.cluster)),
         );
         if let Ok(Err(error)) = tokio::time::timeout(ASK_TIMEOUT, asking).await {
-            tracing::debug!(%error, "failed to report this member to the other cluster");
+            debug!(%error, "failed to report this member to the other cluster");
         }
     }
 

@@ -159,7 +159,7 @@ impl Founding {
                 tokio::time::timeout(SERVE_TIMEOUT, serving).await,
                 Ok(Some(()))
             ) {
-                tracing::debug!(%peer, "failed to answer a founding request");
+                debug!(%peer, "failed to answer a founding request");
             }
         };
 

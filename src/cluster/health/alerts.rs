@@ -40,14 +40,14 @@ impl Monitor {
 
                     let (opened, closed) = alerts.update(problems, self.link.clock.now_ms());
                     for Alert { name, message, .. } in &opened {
-                        tracing::warn!(alert = name, "{message}");
+                        warn!(alert = name, "{message}");
                     }
                     for Alert { name, message, .. } in &closed {
-                        tracing::info!(alert = name, "resolved: {message}");
+                        info!(alert = name, "resolved: {message}");
                     }
                     self.publish(Some(alerts.open()));
                 }
-                Err(e) => tracing::error!("failed to read the members for the alert check: {e}"),
+                Err(e) => error!("failed to read the members for the alert check: {e}"),
             }
 
             tokio::time::sleep(CHECK_INTERVAL).await;

@@ -50,7 +50,7 @@ impl Monitor {
         loop {
             let started = time::now();
             if let Err(e) = self.free_slots(MAX_MEMBERS).await {
-                tracing::error!(kind = ?e.kind(), "failed to find lost workers to evict: {e}");
+                error!(kind = ?e.kind(), "failed to find lost workers to evict: {e}");
             }
 
             // Reading millions of pins takes a while: at most a tenth of the time goes into it.
@@ -121,7 +121,7 @@ impl Monitor {
             return;
         }
 
-        tracing::warn!(
+        warn!(
             removed = nodes.len(),
             "the cluster is near its member limit; removing the workers that have been lost \
              longest, which will have to join again"
@@ -131,7 +131,7 @@ impl Monitor {
             .map(|node| Command::Remove { node })
             .collect();
         if let Err(e) = self.raft.propose_all(removals).await {
-            tracing::debug!("failed to evict lost workers: {e}");
+            debug!("failed to evict lost workers: {e}");
         }
     }
 }

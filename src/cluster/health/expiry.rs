@@ -25,7 +25,7 @@ impl Monitor {
 
             let started = time::now();
             if let Err(error) = self.forget_expired().await {
-                tracing::warn!(%error, "failed to remove expired workers; will retry");
+                warn!(%error, "failed to remove expired workers; will retry");
             }
             // A check may read millions of pins.
             pause = CHECK_INTERVAL.max(10 * started.elapsed());
@@ -57,7 +57,7 @@ impl Monitor {
         let is_removable =
             |member: &&Member| idle.contains(&member.node) && self.members.is_silent(member.node);
         for member in members.iter().filter(is_removable).take(MAX_REMOVED) {
-            tracing::info!(
+            info!(
                 peer = %member.peer,
                 "removing a worker that has been lost for longer than `members.forget_after`"
             );

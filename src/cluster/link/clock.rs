@@ -145,7 +145,7 @@ pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
                 tokio::time::timeout(EXCHANGE_TIMEOUT, sending).await,
                 Ok(Ok(()))
             ) {
-                tracing::debug!(%peer, "the peer did not read the time it had requested");
+                debug!(%peer, "the peer did not read the time it had requested");
             }
         });
     }
@@ -195,7 +195,7 @@ pub async fn compare(link: Arc<Link>) {
                     }
                 }
                 Err(e) => {
-                    tracing::debug!(%peer, "failed to get a master's time: {e}");
+                    debug!(%peer, "failed to get a master's time: {e}");
                     if link.clock.clocks().settled() {
                         UNANSWERED_POLL_INTERVAL_MS
                     } else {
@@ -211,10 +211,10 @@ pub async fn compare(link: Arc<Link>) {
         // differ.
         if reported.len() != current.len() {
             for warning in &current {
-                tracing::warn!("{warning}");
+                warn!("{warning}");
             }
             if current.is_empty() {
-                tracing::info!("the clocks of this node and of the masters agree again");
+                info!("the clocks of this node and of the masters agree again");
             }
             reported = current;
         }

@@ -185,13 +185,13 @@ pub async fn refresh(link: Arc<Link>) {
                     if let Some(certificate) = certificate
                         && let Err(e) = link.renew(*certificate)
                     {
-                        tracing::warn!("failed to install the renewed certificate: {e}");
+                        warn!("failed to install the renewed certificate: {e}");
                     }
                     refresh.done(boot_ms(), random::fraction());
                     break;
                 }
                 Ok(_) => {}
-                Err(e) => tracing::debug!(%peer, "a heartbeat failed: {e}"),
+                Err(e) => debug!(%peer, "a heartbeat failed: {e}"),
             }
         }
     }
@@ -322,7 +322,7 @@ pub async fn heartbeats(link: Arc<Link>) {
                     }
                 }
                 Ok(_) => {}
-                Err(e) => tracing::debug!(%peer, "a heartbeat failed: {e}"),
+                Err(e) => debug!(%peer, "a heartbeat failed: {e}"),
             }
         }
     }

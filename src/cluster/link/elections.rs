@@ -166,7 +166,7 @@ async fn notify_members(link: &Link, leader: PeerId) {
             .call_member(peer, RpcRequest::Elected(leader), CALL_TIMEOUT)
             .await
         {
-            tracing::debug!(%peer, %error, "failed to notify a member of the new leader");
+            debug!(%peer, %error, "failed to notify a member of the new leader");
         }
     };
     stream::iter(members)

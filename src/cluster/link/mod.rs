@@ -442,7 +442,7 @@ impl Link {
                 .collect();
             file.masters = masters.clone();
             if let Err(e) = member_file::save(self.repo.dir(), &file) {
-                tracing::warn!("failed to save the masters' addresses: {e}");
+                warn!("failed to save the masters' addresses: {e}");
             }
         }
 

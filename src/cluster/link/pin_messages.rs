@@ -35,7 +35,8 @@ const STORAGE_LIMIT_SETTING: &str = "storage.max";
 
 /// The facts in the reason for a failed copy. Released members send the reason only as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CopyFailure {
+#[doc(hidden)]
+pub struct CopyFailure {
     /// The copy was complete once, and the member keeps the blocks that it has not lost.
     pub keeps_partial_copy: bool,
     /// The member has reached its storage limit.
@@ -183,7 +184,8 @@ impl PinStatus {
         self.complete() >= possible.min(self.target as usize).max(1)
     }
 
-    pub(crate) fn is_being_copied(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_being_copied(&self) -> bool {
         self.replicas.iter().any(|copy| match copy.state() {
             ReplicaState::Pinned | ReplicaState::Failed => false,
             // A holder that is away with a reason has yet to report to a new leader.
@@ -233,22 +235,26 @@ impl ReplicaStatus {
         ReplicaState::from_name(&self.state)
     }
 
-    pub(crate) fn is_pinned(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_pinned(&self) -> bool {
         self.state() == ReplicaState::Pinned
     }
 
-    pub(crate) fn is_failed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_failed(&self) -> bool {
         self.state() == ReplicaState::Failed
     }
 
-    pub(crate) fn is_away(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_away(&self) -> bool {
         self.state() == ReplicaState::Away
     }
 }
 
 /// The state of one member's copy of a pin. Released messages carry it by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicaState {
+#[doc(hidden)]
+pub enum ReplicaState {
     /// The copy is complete.
     Pinned,
     /// The member has not started to fetch the content.
@@ -316,7 +322,8 @@ pub enum PinState {
 
 impl PinState {
     /// The names of all states.
-    pub(crate) const NAMES: &[&str] = &[
+    #[doc(hidden)]
+    pub const NAMES: &[&str] = &[
         "pinned",
         "under-replicated",
         "unavailable",
@@ -325,7 +332,8 @@ impl PinState {
         "failed",
     ];
 
-    pub(crate) fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
         match self {
             PinState::Pinned => "pinned",
             PinState::UnderReplicated => "under-replicated",

@@ -129,7 +129,7 @@ impl Pipelines {
             };
             link.tasks.spawn("pipelined calls", async move {
                 if let Err(error) = drive(net, peer, opening, calls).await {
-                    tracing::debug!(%peer, %error, "the stream of pipelined calls ended");
+                    debug!(%peer, %error, "the stream of pipelined calls ended");
                 }
             });
             queue
@@ -208,7 +208,7 @@ pub async fn serve(link: Arc<Link>) {
         let calls = calls.clone();
         link.tasks.spawn("pipelined calls", async move {
             if let Err(error) = serve_stream(&own, peer, stream, permit, &streams, &calls).await {
-                tracing::debug!(%peer, %error, "a stream of pipelined calls ended");
+                debug!(%peer, %error, "a stream of pipelined calls ended");
             }
         });
     }

@@ -64,7 +64,7 @@ async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
         let limits = limits.clone();
         link.tasks.spawn("cluster call", async move {
             if let Err(e) = serve(&own, inbound, permit, &limits).await {
-                tracing::debug!(%peer, "a call failed: {e}");
+                debug!(%peer, "a call failed: {e}");
             }
         });
     }

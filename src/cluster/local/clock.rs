@@ -94,7 +94,7 @@ impl Clock {
                 .await
                 .is_err()
         {
-            tracing::warn!(
+            warn!(
                 "failed to get the time from a majority of the masters; using this node's own clock"
             );
             self.inner.settled.send_replace(true);
@@ -108,7 +108,6 @@ impl Clock {
     }
 
     /// The wall clock, which tests set wrong.
-    #[cfg(test)]
     pub fn wall(&self) -> &time::WallClock {
         &self.inner.wall
     }

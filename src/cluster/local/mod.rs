@@ -32,7 +32,7 @@ pub fn boot_ms() -> u64 {
 
 /// The services that every membership of this node needs.
 #[derive(Clone)]
-pub(crate) struct Dependencies {
+pub struct Dependencies {
     pub repo: Repo,
     pub net: Net,
     pub data: Arc<dyn DataPlane>,

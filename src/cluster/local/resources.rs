@@ -47,7 +47,7 @@ pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
 
 /// The memory limit of this process's control groups, and what is left of it; `None` without a
 /// limit.
-pub(crate) fn cgroup_memory() -> Option<platform::Memory> {
+pub fn cgroup_memory() -> Option<platform::Memory> {
     // Without a limit, cgroup v1 reports nearly 2^63.
     const UNLIMITED: u64 = 1 << 62;
 

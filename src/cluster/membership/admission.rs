@@ -121,7 +121,7 @@ pub(crate) async fn join(
     );
     let cluster_key =
         (role == Role::Master).then(|| serde_bytes::ByteBuf::from(master.key.to_bytes()));
-    tracing::info!(%peer, %role, "admitted to the cluster");
+    info!(%peer, %role, "admitted to the cluster");
     link.note_member(&certificate);
 
     let admission = Box::new(Admission {

@@ -26,7 +26,7 @@ const MAX_ROWS_PER_ENTRY: usize = 100;
 
 /// A leecher that has not been removed.
 #[derive(Default)]
-pub(crate) struct Leecher {
+pub struct Leecher {
     /// `None` for a client that is no daemon, and some days after a daemon has stopped.
     pub name: Option<String>,
     /// `None` if only masters of an earlier release have seen it.
@@ -52,11 +52,11 @@ fn recent(link: &Link) -> Vec<(PeerId, LeecherContact)> {
 }
 
 /// Runs on every master.
-pub(crate) async fn run(link: Arc<Link>) {
+pub async fn run(link: Arc<Link>) {
     let mut added = link.leechers.watch();
     loop {
         let is_current = record(&link).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "failed to record the leechers");
+            debug!(%error, "failed to record the leechers");
             false
         });
 

@@ -73,7 +73,7 @@ pub async fn look(link: Arc<Link>) {
         if !found.is_empty()
             && let Err(error) = meeting::meet(&link, found).await
         {
-            tracing::debug!(%error, "failed to reach the masters found in the DHT");
+            debug!(%error, "failed to reach the masters found in the DHT");
         }
     }
 }

@@ -119,7 +119,7 @@ async fn record(
     if let (Role::Worker, Some(node)) = (from.role, from.node)
         && state.is_drained(node).map_err(storage)?
     {
-        tracing::warn!(
+        warn!(
             name = facts.name,
             "a running worker is still drained; run `ipfs-kit cluster undrain` to use it again"
         );
@@ -211,7 +211,7 @@ async fn remove_predecessor(
         ));
     }
 
-    tracing::warn!(
+    warn!(
         name = facts.name,
         old = %old.peer,
         "a new member replaces an unresponsive one with the same `node.name`"

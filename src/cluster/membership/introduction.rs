@@ -118,7 +118,7 @@ async fn request_introduction(link: &Link, peer: PeerId) {
         };
         match introduced.await {
             Ok(()) => return,
-            Err(error) => tracing::debug!(%peer, %master, %error, "an introduction has failed"),
+            Err(error) => debug!(%peer, %master, %error, "an introduction has failed"),
         }
     }
 }
@@ -137,7 +137,7 @@ async fn connect(
         // The other member's dial may succeed after this one has failed.
         let dial = tokio::time::timeout(DIRECT_DIAL_TIMEOUT, peers.dial_introduced(peer, addrs));
         let (dialled, ()) = tokio::join!(dial, tokio::time::sleep(DIRECT_DIAL_TIMEOUT));
-        tracing::debug!(
+        debug!(
             %peer, %master, ?dialled,
             "no direct connection to a member; using the master's relay"
         );
@@ -216,7 +216,7 @@ pub(crate) fn meet(
     let master = from.peer;
     link.tasks.spawn("introduction", async move {
         if let Err(error) = connect(&own, master, peer, addrs, false).await {
-            tracing::debug!(%peer, %master, %error, "failed to reach an introduced member");
+            debug!(%peer, %master, %error, "failed to reach an introduced member");
         }
         drop(permit);
     });

@@ -184,7 +184,7 @@ impl Members {
         let mut changed = state.members();
 
         loop {
-            let read = changed.inspect_err(|e| tracing::error!("failed to read the members: {e}"));
+            let read = changed.inspect_err(|e| error!("failed to read the members: {e}"));
             for member in read.iter().flatten() {
                 self.watch(member);
             }
@@ -219,11 +219,11 @@ impl Members {
 
         let command = |change: &HealthChange| match *change {
             HealthChange::Lost(node) => {
-                tracing::warn!(%node, "a member is lost");
+                warn!(%node, "a member is lost");
                 Command::Lost { node }
             }
             HealthChange::Back(node) => {
-                tracing::info!(%node, "a member is back");
+                info!(%node, "a member is back");
                 Command::Back { node }
             }
         };

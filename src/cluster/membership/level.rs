@@ -26,19 +26,19 @@ impl Members {
         loop {
             match self.next_level(boot_ms()) {
                 Ok(Some((level, admission))) => {
-                    tracing::info!(level, "every master supports the next feature level");
+                    info!(level, "every master supports the next feature level");
                     let reply = self
                         .raft
                         .propose_all(vec![Command::RaiseLevel { level, admission }])
                         .await;
-                    tracing::debug!(level, ?reply, "the feature level was proposed");
+                    debug!(level, ?reply, "the feature level was proposed");
                     if self.raft.state().level().is_ok_and(|now| now == level) {
                         continue;
                     }
                 }
                 Ok(None) => {}
                 Err(e) => {
-                    tracing::error!(kind = ?e.kind(), "failed to read the feature level: {e}")
+                    error!(kind = ?e.kind(), "failed to read the feature level: {e}")
                 }
             }
 

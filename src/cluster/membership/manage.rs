@@ -156,7 +156,7 @@ impl Link {
     pub(crate) async fn leave_to_switch(self: &Arc<Self>) {
         let mut retry = Retry::new(retry::SERVICE);
         while let Err(error) = leave(self).await {
-            tracing::debug!(%error, "this node cannot leave its old role yet");
+            debug!(%error, "this node cannot leave its old role yet");
             retry.wait().await;
         }
     }
@@ -262,7 +262,7 @@ pub(crate) async fn give_up_vote(master: &Master, node: NodeId) {
 
     let demoted = status.wait_for(|status| !others_need_it(status));
     if tokio::time::timeout(VOTE_TIMEOUT, demoted).await.is_err() {
-        tracing::warn!(%node, "timed out waiting for the other masters to demote this voter");
+        warn!(%node, "timed out waiting for the other masters to demote this voter");
     }
 }
 

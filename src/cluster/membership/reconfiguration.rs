@@ -38,7 +38,7 @@ impl Members {
             let changed =
                 tokio::time::timeout(CHANGE_TIMEOUT, self.update_membership(&mut caught_up)).await;
             if let Err(e) = changed.unwrap_or(Err(ProposeError::Timeout)) {
-                tracing::debug!("failed to change the Raft membership: {e}");
+                debug!("failed to change the Raft membership: {e}");
             }
         }
     }
@@ -52,7 +52,7 @@ impl Members {
         if group.joint {
             // The leader that began this change died or timed out. Until the joint configuration
             // ends, the former voters can block the new ones.
-            tracing::info!("completing an unfinished change of voters");
+            info!("completing an unfinished change of voters");
             return self.raft.complete_change(&group).await;
         }
 
@@ -86,11 +86,11 @@ impl Members {
             match known.get(&node) {
                 Some(old) if old.addrs == info.addrs => continue,
                 Some(_) => {
-                    tracing::info!(%node, peer = %info.peer, "a master has new addresses");
+                    info!(%node, peer = %info.peer, "a master has new addresses");
                     return self.raft.set_addrs(node, info.addrs).await;
                 }
                 None if self.is_master(node) => {
-                    tracing::info!(%node, peer = %info.peer, "adding a master as a Raft learner");
+                    info!(%node, peer = %info.peer, "adding a master as a Raft learner");
                     return self.raft.add_learner(node, info).await;
                 }
                 None => continue,
@@ -131,14 +131,14 @@ impl Members {
                 .raft
                 .state()
                 .member(node)
-                .inspect_err(|e| tracing::error!("failed to read a member: {e}"));
+                .inspect_err(|e| error!("failed to read a member: {e}"));
             let Ok(member) = member else { return Ok(()) };
 
             let gone = member
                 .as_ref()
                 .and_then(|member| vote_loss(member, live, now_ms));
             if gone == Some(VoteLoss::Removed) && !votes {
-                tracing::info!(%node, "a removed master leaves the Raft membership");
+                info!(%node, "a removed master leaves the Raft membership");
                 return self.raft.remove(node).await;
             }
 
@@ -170,7 +170,7 @@ impl Members {
                 .find(|m| m.votes && m.live && m.gone.is_none())
             {
                 let successor = successor.node;
-                tracing::info!(
+                info!(
                     to = %successor,
                     "this master loses its vote and transfers the leadership"
                 );
@@ -189,7 +189,7 @@ impl Members {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
-        tracing::info!(
+        info!(
             from = named(&voters),
             to = named(&target),
             "changing the voters"

@@ -141,7 +141,7 @@ pub async fn serve(link: Arc<Link>) {
         let relay = relay.clone();
         link.tasks.spawn("relay", async move {
             if let Err(error) = relay.serve(peer, stream, permit).await {
-                tracing::debug!(%peer, %error, "a relayed connection has failed");
+                debug!(%peer, %error, "a relayed connection has failed");
             }
         });
     }
@@ -223,7 +223,7 @@ impl Relay {
             frame::write(stream, &RpcResponse::Done).await?;
         }
 
-        tracing::debug!(%from, %peer, "relaying a connection between two members");
+        debug!(%from, %peer, "relaying a connection between two members");
         self.link.metrics.relayed(1);
         let ended = splice(first, second).await;
         self.link.metrics.relayed(-1);

@@ -321,7 +321,7 @@ pub(in crate::cluster) fn deletions_paused(reason: String) -> Alert {
 
 /// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full
 /// worker does not: others make its copies, or another alert opens.
-pub(crate) fn affects_health(alert: &Alert, members: &[MemberStatus]) -> bool {
+pub fn affects_health(alert: &Alert, members: &[MemberStatus]) -> bool {
     let is_about_worker = || {
         members
             .iter()

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use super::needs::Feature;
 
-pub(crate) const MANIFEST: &str = "manifest.json";
-pub(crate) const FILES: &str = "program";
+pub const MANIFEST: &str = "manifest.json";
+pub const FILES: &str = "program";
 /// Arguments and variables reach the supervisor as single strings, which Linux limits to 128 KiB.
-pub(crate) const MAX_MANIFEST_BYTES: usize = 64 * 1024;
+pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
 /// The limit of environments in a bundle, since each takes up one of a task's needs.
 const MAX_ENVIRONMENTS: usize = 8;
 
 /// The feature of a worker that runs bundles.
-pub(crate) const RUNS_BUNDLES: &str = "ipfs-kit.bundle";
+pub const RUNS_BUNDLES: &str = "ipfs-kit.bundle";
 /// The feature of a worker that has a Python.
 const ANY_PYTHON: &str = "ipfs-kit.python";
 /// The prefix of the features that name a specific Python. A worker has to meet only one of a
@@ -31,7 +31,7 @@ const ENVIRONMENT: &str = "python-";
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "BundleManifest")]
-pub(crate) struct Manifest {
+pub struct Manifest {
     /// The file to run, by its path among the program's files.
     pub entry: String,
     /// Whether to run the file with the worker's Python, ignoring its `#!` line.
@@ -139,7 +139,7 @@ impl Manifest {
 /// The properties of a worker's CPython that determine which wheels it can use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "WorkerPython")]
-pub(crate) struct Python {
+pub struct Python {
     /// Major, minor and patch number.
     pub version: [u32; 3],
     /// Architecture and C library as uv names them, such as `x86_64-manylinux_2_36`.

@@ -189,7 +189,7 @@ impl From<NetError> for ClusterError {
 }
 
 /// Wraps an error of the replicated state or of a store.
-pub(crate) fn storage(e: impl HasKind) -> ClusterError {
+pub fn storage(e: impl HasKind) -> ClusterError {
     ClusterError::Storage {
         kind: e.kind(),
         message: e.to_string(),

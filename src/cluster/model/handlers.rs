@@ -31,10 +31,10 @@ pub const BYTES: &str = "ipfs-kit.bytes";
 pub const EACH: &str = "ipfs-kit.each";
 /// As the need [`EACH`], for a worker that keeps a run's standard output apart from the files that
 /// the run writes. Workers up to 0.2.0 wrote both into one file.
-pub(crate) const EACH_SEPARATE: &str = "ipfs-kit.each.2";
+pub const EACH_SEPARATE: &str = "ipfs-kit.each.2";
 /// The parameter with the input entries that all tasks of a stage share, separated by `/`. A worker
 /// may cache them.
-pub(crate) const SHARED: &str = "ipfs-kit.shared";
+pub const SHARED: &str = "ipfs-kit.shared";
 /// Part of the error of a task whose handler version is not installed. Released members match this
 /// text.
 pub const OTHER_VERSION: &str = "the handler has changed since the task was submitted";
@@ -55,7 +55,6 @@ const SCHEDULING_BYTES: usize = 512;
 /// A handler of one member, or of all members that have the same version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HandlerInfo {
     /// A hash of everything that determines the handler's results. Without it, results cannot be
     /// reused.
@@ -67,13 +66,17 @@ pub struct HandlerInfo {
     /// How many of the handler's tasks run at once.
     pub slots: u32,
     /// Whether all of the members know the parameter [`SHARED`].
-    pub(crate) caches: bool,
+    #[doc(hidden)]
+    pub caches: bool,
     /// Whether all of the members meet the need [`EACH_SEPARATE`].
-    pub(crate) separates_stdout: bool,
+    #[doc(hidden)]
+    pub separates_stdout: bool,
     /// Whether any of the members runs bundles.
-    pub(crate) bundles: bool,
+    #[doc(hidden)]
+    pub bundles: bool,
     /// The Pythons with which the members run bundles.
-    pub(crate) pythons: BTreeSet<Python>,
+    #[doc(hidden)]
+    pub pythons: BTreeSet<Python>,
 }
 
 /// A hash that fits into the name of a feature.
@@ -123,7 +126,7 @@ pub fn read_slots(entry: &str) -> Option<(&str, u64)> {
     Some((kind, slots.parse().ok()?))
 }
 
-pub(crate) fn add_need(params: &mut Params, need: &str) {
+pub fn add_need(params: &mut Params, need: &str) {
     params
         .entry(NEEDS.into())
         .and_modify(|needs| *needs = format!("{needs} {need}"))
@@ -151,13 +154,13 @@ pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
 
 /// As [`run_for_each_file`], but only on workers that meet [`EACH_SEPARATE`]. Needs count in the
 /// key of a cached result, so the results of other workers are not reused either.
-pub(crate) fn run_with_separate_stdout(params: &mut Params, shared: &[&str]) {
+pub fn run_with_separate_stdout(params: &mut Params, shared: &[&str]) {
     add_need(params, EACH_SEPARATE);
     params.insert(EACH.into(), shared.join("/"));
 }
 
 /// Lets the worker cache the entries `shared` of the input, if the parameters have room for that.
-pub(crate) fn share_entries(params: &mut Params, shared: &[&str]) {
+pub fn share_entries(params: &mut Params, shared: &[&str]) {
     let names = shared.join("/");
     let bytes: usize = params
         .iter()

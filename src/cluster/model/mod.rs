@@ -8,7 +8,8 @@
 #[doc(hidden)]
 pub mod alerts;
 pub(crate) mod batch;
-pub(crate) mod bundle;
+#[doc(hidden)]
+pub mod bundle;
 #[doc(hidden)]
 pub mod cert;
 #[doc(hidden)]
@@ -17,7 +18,8 @@ pub mod clocks;
 pub mod cluster_error;
 #[doc(hidden)]
 pub mod error;
-pub(crate) mod handlers;
+#[doc(hidden)]
+pub mod handlers;
 #[doc(hidden)]
 pub mod id;
 #[doc(hidden)]
@@ -32,7 +34,8 @@ pub(crate) mod refusal;
 #[doc(hidden)]
 pub mod reports;
 pub mod resources;
-pub(crate) mod secret;
+#[doc(hidden)]
+pub mod secret;
 pub(crate) mod setting;
 #[doc(hidden)]
 pub mod spec;
@@ -44,7 +47,9 @@ pub mod token;
 pub mod view;
 
 pub use cert::{Certificate, ClusterKey, Subject};
-pub(crate) use cluster_error::{ClusterError, refused, storage};
+pub(crate) use cluster_error::refused;
+#[doc(hidden)]
+pub use cluster_error::{ClusterError, storage};
 pub use error::{CertError, IdError, SpecError, TokenError};
 pub use id::{ClusterId, TaskId};
 pub use member::{MasterInfo, Member, MemberInfo, MemberState};

@@ -117,7 +117,8 @@ impl Needs {
     }
 
     /// The needs that have a number, which a task reserves.
-    pub(crate) fn amounts(&self) -> impl Iterator<Item = (&str, u64)> {
+    #[doc(hidden)]
+    pub fn amounts(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0
             .iter()
             .filter_map(|need| Some((need.name.as_str(), need.number?)))

@@ -14,7 +14,7 @@ use super::{
 const TAG: &[u8] = b"ipfs-kit task spec v1\0";
 
 /// The built-in kind that pins its input on the worker.
-pub(crate) const PIN_KIND: &str = "pin";
+pub const PIN_KIND: &str = "pin";
 
 /// Longest time to a spec's deadline, in milliseconds (24 hours).
 pub const MAX_LIFE_MS: u64 = 24 * 3600 * 1000;
@@ -39,7 +39,7 @@ pub const BULK: &str = "ipfs-kit.bulk";
 
 /// The parameter of a job's task. Its author asks a master for the outcome and the worker for the
 /// result, so neither is published. Its value is empty.
-pub(crate) const IN_JOB: &str = "ipfs-kit.job";
+pub const IN_JOB: &str = "ipfs-kit.job";
 /// The parameter that the leader adds to an assignment that is not the task's first. Its value is
 /// empty.
 pub(in crate::cluster) const RETRY: &str = "ipfs-kit.retry";
@@ -93,7 +93,8 @@ impl TaskSpec {
     }
 
     /// Makes the task transient.
-    pub(crate) fn transient(mut self, now_ms: u64) -> Self {
+    #[doc(hidden)]
+    pub fn transient(mut self, now_ms: u64) -> Self {
         self.nonce[..8].copy_from_slice(&now_ms.to_be_bytes());
         self
     }
@@ -227,7 +228,7 @@ impl SignedSpec {
 }
 
 /// Fails with the reason if an author of this role may not submit tasks of this kind.
-pub(crate) fn check_author(role: Role, kind: &str) -> Result<(), &'static str> {
+pub fn check_author(role: Role, kind: &str) -> Result<(), &'static str> {
     if role == Role::Leecher && kind == PIN_KIND {
         return Err(
             "leechers cannot pin on other members; submit the task on a master or a worker, or \

@@ -67,14 +67,15 @@ pub struct MemberStatus {
 
 impl MemberStatus {
     /// The typed form of `state`, which is text on the wire; `None` if this build does not know it.
-    pub(crate) fn shown_state(&self) -> Option<ShownState> {
+    #[doc(hidden)]
+    pub fn shown_state(&self) -> Option<ShownState> {
         ShownState::parse(&self.state)
     }
 }
 
 /// A member's state as the status shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShownState {
+pub enum ShownState {
     /// The state in the Raft log.
     Logged(MemberState),
     /// The member is not responding, but has not been declared lost.
@@ -91,7 +92,7 @@ impl ShownState {
     }
 
     /// Parses the text that `Display` writes.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         match text {
             "alive" => Some(Self::Logged(MemberState::Alive)),
             "lost" => Some(Self::Logged(MemberState::Lost)),
@@ -103,7 +104,7 @@ impl ShownState {
     }
 
     /// Whether the member is suspect or lost.
-    pub(crate) fn is_unresponsive(self) -> bool {
+    pub fn is_unresponsive(self) -> bool {
         matches!(self, Self::Suspect | Self::Logged(MemberState::Lost))
     }
 }

@@ -143,7 +143,7 @@ pub async fn run(tracker: Arc<PinTracker>) {
             let started = time::now();
             match count(&tracker).await {
                 Ok(census) => publish(census),
-                Err(e) => tracing::error!("failed to count the copies of pins: {e}"),
+                Err(e) => error!("failed to count the copies of pins: {e}"),
             }
             pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }

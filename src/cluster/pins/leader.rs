@@ -175,7 +175,7 @@ impl PinTracker {
         let mut reviewed_ms = boot_ms();
         loop {
             if let Err(error) = self.follow_settings(&mut checked_settings).await {
-                tracing::debug!(%error, "failed to apply new copy counts to pins; will retry");
+                debug!(%error, "failed to apply new copy counts to pins; will retry");
             }
 
             let is_review = boot_ms() >= reviewed_ms + REVIEW_INTERVAL_MS;
@@ -188,11 +188,11 @@ impl PinTracker {
                 .placement_changes(&mut planning_state)
                 .await
                 .unwrap_or_else(|e| {
-                    tracing::error!("failed to read the placement of pins: {e}");
+                    error!("failed to read the placement of pins: {e}");
                     Vec::new()
                 });
             if !commands.is_empty() {
-                tracing::info!(
+                info!(
                     groups = commands.len(),
                     "splitting or reassigning placement groups"
                 );
@@ -204,7 +204,7 @@ impl PinTracker {
             }
             let expiry = self
                 .expiry()
-                .inspect_err(|e| tracing::error!("failed to read expired pins: {e}"));
+                .inspect_err(|e| error!("failed to read expired pins: {e}"));
             commands.extend(expiry.unwrap_or_default());
             self.propose_in_entries(commands).await;
 
@@ -230,7 +230,7 @@ impl PinTracker {
 
             let entry = commands.drain(..count).collect();
             if let Err(e) = self.raft.propose_all(entry).await {
-                return tracing::debug!("failed to change the placement of pins: {e}");
+                return debug!("failed to change the placement of pins: {e}");
             }
         }
     }

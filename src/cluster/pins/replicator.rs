@@ -115,7 +115,7 @@ impl RunningCopies {
         for (pin, result) in self.ended.drain(..) {
             self.aborts.remove(&pin);
             if let Some(Err(CopyError { reason, .. })) = &result {
-                tracing::debug!(%pin, reason, "failed to copy a pin; will retry");
+                debug!(%pin, reason, "failed to copy a pin; will retry");
             }
             if member
                 .replicas
@@ -229,7 +229,7 @@ pub async fn run(member: Arc<Replicator>) {
                 match applied {
                     Ok(()) => retry.reset(),
                     Err(e) => {
-                        tracing::debug!("failed to read the pins to copy: {e}");
+                        debug!("failed to read the pins to copy: {e}");
                         copies.during(retry.wait()).await;
                         copies.advance(&member).await;
                     }
@@ -311,7 +311,7 @@ async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool
     }
 
     if copies > 0 {
-        tracing::warn!(
+        warn!(
             copies,
             "copies of the cluster's pins have lost blocks; fetching them again. Check the disk \
              and the tiers"

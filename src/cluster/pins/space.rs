@@ -244,7 +244,7 @@ pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
 /// Runs garbage collection on this member.
 async fn collect(member: &Replicator) -> Result<Collected, ClusterError> {
     if let Err(error) = settle_uploads(&member.link).await {
-        tracing::debug!(%error, "failed to release uploads; this collection keeps them");
+        debug!(%error, "failed to release uploads; this collection keeps them");
     }
 
     let blocks = member.link.repo.blocks();

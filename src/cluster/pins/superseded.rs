@@ -101,7 +101,7 @@ pub async fn run(tracker: Arc<PinTracker>) {
 
         let started = time::now();
         let may_have_moves = end_moves(&tracker).await.unwrap_or_else(|e| {
-            tracing::debug!("failed to remove pins from their former pools; will retry: {e}");
+            debug!("failed to remove pins from their former pools; will retry: {e}");
             true
         });
 

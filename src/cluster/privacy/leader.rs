@@ -28,7 +28,7 @@ const MAX_COOLDOWN: Duration = Duration::from_secs(1);
 /// Maintains the roster while this master leads.
 pub async fn run(feed: &RosterFeed, raft: &Raft) {
     if let Err(error) = privacy::adopt_founders(&feed.link, raft.state()).await {
-        tracing::warn!(%error, "failed to apply this master's privacy level to the cluster");
+        warn!(%error, "failed to apply this master's privacy level to the cluster");
     }
 
     // Keep the leechers of the last roster, which only the former leader may have seen.
@@ -57,7 +57,7 @@ pub async fn run(feed: &RosterFeed, raft: &Raft) {
                 .filter(|before| **before == roster)
                 .unwrap_or_else(|| Arc::new(roster)),
             Err(error) => {
-                tracing::error!(%error, "failed to read the members for the roster");
+                error!(%error, "failed to read the members for the roster");
                 read_retry.wait().await;
                 continue;
             }

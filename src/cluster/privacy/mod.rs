@@ -115,7 +115,7 @@ impl RosterFeed {
             }
 
             if privacy != net.filter().privacy() {
-                tracing::info!(?privacy, "applying the cluster's privacy level");
+                info!(?privacy, "applying the cluster's privacy level");
             }
             // A failure is tried again with each heartbeat, and shows in `warnings`.
             let _ = privacy_marks::apply(net, repo.dir(), privacy);

@@ -2,5 +2,5 @@
 
 use super::link::{InboundStream, StreamKind};
 
-crate::base::renamed!(Lane => StreamKind);
-crate::base::renamed!(InboundLink => InboundStream);
+renamed!(Lane => StreamKind);
+renamed!(InboundLink => InboundStream);

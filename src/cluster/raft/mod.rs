@@ -436,10 +436,10 @@ impl Raft {
         self.inner.serving.stop();
 
         if let Err(e) = self.inner.raft.shutdown().await {
-            tracing::warn!(%e, "raft did not stop cleanly");
+            warn!(%e, "raft did not stop cleanly");
         }
         if let Err(e) = self.inner.machine.sync().await {
-            tracing::warn!(%e, "failed to sync the cluster's state to disk");
+            warn!(%e, "failed to sync the cluster's state to disk");
         }
     }
 

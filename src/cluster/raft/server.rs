@@ -110,7 +110,7 @@ impl RaftServer {
                 this.tasks.spawn("raft stream", async move {
                     let peer = stream.peer;
                     if let Err(why) = server.serve(stream, protocol, permit, slots).await {
-                        tracing::debug!(%peer, why, "a raft stream ended");
+                        debug!(%peer, why, "a raft stream ended");
                     }
                 });
             }
@@ -133,7 +133,7 @@ impl RaftServer {
         let Some(hello) = hello else { return Ok(()) };
 
         if let Err(why) = self.authenticate(peer, &hello) {
-            tracing::warn!(%peer, why, "refused a raft stream");
+            warn!(%peer, why, "refused a raft stream");
             respond(&mut writer, &RaftResponse::Refused(why)).await?;
             // Read the data in transit, because a reset could lose the refusal.
             let _ = timeout(

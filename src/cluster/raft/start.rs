@@ -377,6 +377,6 @@ async fn write_log_marker(
     if let Ok(Err(e)) =
         crate::base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await
     {
-        tracing::warn!("failed to write the marker file of the Raft log: {e}");
+        warn!("failed to write the marker file of the Raft log: {e}");
     }
 }

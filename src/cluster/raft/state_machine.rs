@@ -327,7 +327,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
             // The file first: after a crash before the commit, the next start installs it.
             if let Err(error) = snapshots.replace_current(&path, &covered) {
-                tracing::warn!(%error, "failed to store a received snapshot; installing it anyway");
+                warn!(%error, "failed to store a received snapshot; installing it anyway");
                 snapshots.mark_outdated();
             }
             kv.commit(batch, Durability::Immediate)
@@ -335,7 +335,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         })
         .await?;
         self.members.committed();
-        tracing::debug!(snapshot_step = "the state is replaced");
+        debug!(snapshot_step = "the state is replaced");
 
         self.set_applied(Applied {
             last: meta.last_log_id,

@@ -141,7 +141,7 @@ pub(super) fn watch(node: NodeId, raft: &OpenRaft, tasks: &Tasks) -> Watches {
 /// The Raft membership with each master's replication state, from which the leader chooses the
 /// voters.
 #[derive(Clone, Debug)]
-pub(crate) struct RaftGroup {
+pub struct RaftGroup {
     /// The entry that holds the membership.
     pub entry: Option<LogIdOf>,
     /// Whether that entry is committed, before which no other change is possible.
@@ -154,7 +154,7 @@ pub(crate) struct RaftGroup {
 
 /// A master in a [`RaftGroup`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RaftPeer {
+pub struct RaftPeer {
     pub node: NodeId,
     /// Whether the master is a voter, in either half of a joint configuration.
     pub votes: bool,

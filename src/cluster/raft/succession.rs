@@ -98,7 +98,7 @@ impl Succession {
                 if let Some(leader) = self.leader()
                     && self.link.is_dead(leader.info.clone()).await
                 {
-                    tracing::info!(leader = %leader.info.peer, "the leader's process has ended");
+                    info!(leader = %leader.info.peer, "the leader's process has ended");
                     self.replace(leader).await;
                 }
             }

@@ -292,7 +292,7 @@ pub(crate) async fn start(
         );
     }
 
-    tracing::info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
+    info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
     Ok(services)
 }
 
@@ -300,7 +300,7 @@ pub(crate) async fn start(
 async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
     let mut leads = master.raft.watch_leads();
     while leads.wait_for(|leads| *leads).await.is_ok() {
-        tracing::info!(
+        info!(
             term = master.raft.status().term,
             "this master is now the leader"
         );
@@ -332,7 +332,7 @@ async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
 
         *master.members.heard() = Default::default();
         master.publish(None);
-        tracing::info!("this master is no longer the leader");
+        info!("this master is no longer the leader");
     }
 }
 
@@ -395,7 +395,7 @@ async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
     };
     if let Err(e) = side.raft.initialize(me).await {
         // An interrupted founding has initialised it already.
-        tracing::debug!("failed to initialise Raft: {e}");
+        debug!("failed to initialise Raft: {e}");
     }
 
     let founder = MemberInfo {

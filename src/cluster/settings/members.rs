@@ -38,7 +38,7 @@ pub async fn follow_log(feed: Arc<ValueFeed>) {
         match values(master.raft.state()) {
             Ok(values) => drop(feed.logged.send_replace(Some(values))),
             Err(e) => {
-                tracing::error!(kind = ?e.kind(), "failed to read the cluster's settings: {e}");
+                error!(kind = ?e.kind(), "failed to read the cluster's settings: {e}");
                 return;
             }
         }
@@ -118,7 +118,7 @@ pub async fn follow(feed: Arc<ValueFeed>) {
             }
             Ok(_) => POLL_COOLDOWN,
             Err(e) => {
-                tracing::debug!("failed to get the cluster's settings from the leader: {e}");
+                debug!("failed to get the cluster's settings from the leader: {e}");
                 retry.next_delay()
             }
         };
@@ -147,7 +147,7 @@ fn adopt(feed: &ValueFeed, values: MemberValues) {
     if *feed.adopted.borrow() != values {
         feed.link.while_member(|| {
             if let Err(e) = values.save(feed.link.repo.dir()) {
-                tracing::warn!(
+                warn!(
                     "failed to save the cluster's settings; the next start may use old values: {e}"
                 );
             }

@@ -147,7 +147,8 @@ const LATER_KEYS: &[ClusterKey] = &[
 ];
 
 /// All settings of the cluster, without those of its members.
-pub(crate) fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
+#[doc(hidden)]
+pub fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
     KEYS.iter().chain(LATER_KEYS)
 }
 
@@ -366,7 +367,8 @@ pub struct ClusterSettings {
 }
 
 /// Changes settings without a vote. With several masters, a change of a guarded setting is refused.
-pub(crate) fn set(
+#[doc(hidden)]
+pub fn set(
     data: &dyn DataPlane,
     document: &mut Document,
     values: Values,

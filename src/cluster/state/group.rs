@@ -59,7 +59,8 @@ impl Pool {
     }
 
     /// The pool's target number of copies, unless it follows the settings.
-    pub(crate) fn own_target(self) -> Option<u8> {
+    #[doc(hidden)]
+    pub fn own_target(self) -> Option<u8> {
         let [_, target, _] = self.0;
         (!self.is_default()).then_some(target)
     }

@@ -30,7 +30,7 @@ pub(crate) const PRIVACY_LEVEL: u32 = 6;
 /// From this level on placement groups split, and are placed by the members' loads.
 pub(crate) const SPLIT_LEVEL: u32 = 6;
 /// From this level on each hold has its own numbers of copies, and the registry is in the log.
-pub(crate) const HOLDS_LEVEL: u32 = 6;
+pub const HOLDS_LEVEL: u32 = 6;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.

@@ -58,7 +58,7 @@ fn due(tables: &dyn StateRead, now_ms: u64, limit: usize) -> Result<Vec<Row>, St
 
 impl<R: StateRead> StateReader<R> {
     /// Whether a record is old enough to be pruned at `now_ms`.
-    pub(crate) fn can_prune(&self, now_ms: u64) -> Result<bool, StateError> {
+    pub fn can_prune(&self, now_ms: u64) -> Result<bool, StateError> {
         Ok(!due(&self.tables, now_ms, 1)?.is_empty())
     }
 }

@@ -37,7 +37,7 @@ fn parse_too_large(stored: &str) -> Option<(u64, u64)> {
 }
 
 /// Translates the stored reason of a failed pin request. Other texts are returned unchanged.
-pub(crate) fn pin_request_message(stored: String) -> String {
+pub fn pin_request_message(stored: String) -> String {
     if let Some((bytes, allowance)) = parse_too_large(&stored) {
         format!(
             "the pin exceeds the token's quota: at least {} needed, {} left",

@@ -12,11 +12,11 @@ use crate::cluster::{link::session::ToLeader, model::ClusterError};
 
 pub use super::{receipt_cache as book, receipt_waiters as desk};
 
-crate::base::renamed!(ReceiptBook => ReceiptCache);
-crate::base::renamed!(Receipts => TaskReceipts);
-crate::base::renamed!(Unaccepted => UnacceptedSpecs);
+renamed!(ReceiptBook => ReceiptCache);
+renamed!(Receipts => TaskReceipts);
+renamed!(Unaccepted => UnacceptedSpecs);
 
-crate::base::renamed!(ReceiptDesk => ReceiptWaiters);
+renamed!(ReceiptDesk => ReceiptWaiters);
 
 impl Outbox {
     #[doc(hidden)]

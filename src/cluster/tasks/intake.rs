@@ -50,7 +50,7 @@ async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>>
         {
             Ok(incoming) => return Some(incoming),
             Err(NetError::Stopped) => return None,
-            Err(e) => tracing::warn!(topic, "failed to subscribe to the topic: {e}"),
+            Err(e) => warn!(topic, "failed to subscribe to the topic: {e}"),
         }
         retry.wait().await;
     }
@@ -126,7 +126,7 @@ fn validate_specs(
     let cluster = &submitter.link.cluster;
     let now_ms = submitter.link.log_ms();
     let rejected = |e| {
-        tracing::debug!(author = %message.author, via = %message.via, "rejected a task message: {e}");
+        debug!(author = %message.author, via = %message.via, "rejected a task message: {e}");
         MessageVerdict::Rejected
     };
 
@@ -224,7 +224,7 @@ fn validate_batch(
     let specs = match read_batch(&message.data, &link.cluster, now_ms) {
         Ok(specs) => specs,
         Err(e) => {
-            tracing::debug!(author = %message.author, via = %message.via, "rejected a task batch: {e}");
+            debug!(author = %message.author, via = %message.via, "rejected a task batch: {e}");
             return MessageVerdict::Rejected;
         }
     };
@@ -281,7 +281,7 @@ fn notify_leader(submitter: &Submitter, message: LeaderMsg) {
     if let Some(server) = &submitter.server
         && server.leader_task.try_send(message).is_err()
     {
-        tracing::debug!("dropped a spec: the leader task's queue is full");
+        debug!("dropped a spec: the leader task's queue is full");
     }
 }
 
@@ -324,7 +324,7 @@ async fn receipts_for(submitter: &Submitter, audience: Audience) {
         let publisher = (audience != Audience::Everyone).then_some(message.author);
         match read_receipts_of(publisher, &message.data, &link.cluster, link.clock.now_ms()) {
             Err(e) => {
-                tracing::debug!(
+                debug!(
                     author = %message.author,
                     via = %message.via,
                     "rejected a receipt message: {e}"

@@ -34,9 +34,9 @@ pub use super::model::reports;
 pub use compat::{book, desk};
 pub(super) use handles::{Submitter, TaskServer, Worker};
 
-pub(crate) use super::local::resources::cgroup_memory;
+pub use super::local::resources::cgroup_memory;
 
 /// The memory that this member offers to tasks, in bytes.
-pub(crate) fn memory_total(repo: &std::path::Path) -> u64 {
+pub fn memory_total(repo: &std::path::Path) -> u64 {
     super::local::resources::measure(repo, 0).memory_total
 }

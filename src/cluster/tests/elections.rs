@@ -374,7 +374,7 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
     poll("the call is answered", async || {
         let is_answered = matches!(attempt().await, Some(RpcResponse::Done));
         if !is_answered {
-            crate::base::vectors::loudly("the call was not answered; trying again");
+            test_support::loudly("the call was not answered; trying again");
         }
         is_answered.then_some(())
     })

@@ -200,7 +200,7 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
             "{took:?}, of which the election took {elected:?}"
         );
     } else {
-        crate::base::vectors::loudly(&format!("SKIPPED: the election took {elected:?}"));
+        test_support::loudly(&format!("SKIPPED: the election took {elected:?}"));
     }
     stop_all(others.into_iter().chain(leading)).await;
 }

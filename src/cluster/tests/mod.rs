@@ -38,6 +38,8 @@ use std::{
     time::Duration,
 };
 
+pub use test_support::poll;
+
 use super::{
     link::session::{MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker, Verdict},
     model::{Certificate, ClusterKey, Subject, TaskState, TokenError},
@@ -413,23 +415,6 @@ async fn open_repo(dir: &tempfile::TempDir) -> Repo {
     .await
 }
 
-/// Repeats `check` until it returns a value. Panics after [`TIMEOUT`], naming `what`.
-pub(crate) async fn poll<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let mut pause = tokio::time::interval(Duration::from_millis(50));
-    let polling = async {
-        loop {
-            if let Some(value) = check().await {
-                return value;
-            }
-            pause.tick().await;
-        }
-    };
-
-    tokio::time::timeout(TIMEOUT, polling)
-        .await
-        .unwrap_or_else(|_| panic!("never: {what}"))
-}
-
 /// Polls the status until `wanted` accepts it.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
     poll(what, async || {
@@ -760,11 +745,4 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
         .await
         .unwrap();
     stop_all([worker, master]).await;
-}
-
-impl Cluster {
-    /// Sets this node's clock ahead, or behind if negative.
-    pub(crate) fn set_clock_wrong(&self, by_ms: i64) {
-        self.inner.parts.clock.wall().set_wrong(by_ms);
-    }
 }

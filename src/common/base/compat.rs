@@ -60,6 +60,7 @@ impl Civil {
 }
 
 /// Keeps the former name of a type as a hidden, deprecated alias.
+#[macro_export]
 macro_rules! renamed {
     ($old:ident => $new:ident) => {
         #[doc(hidden)]
@@ -67,5 +68,3 @@ macro_rules! renamed {
         pub type $old = $new;
     };
 }
-
-pub(crate) use renamed;

@@ -18,7 +18,7 @@ const MAX_PREALLOCATED_BYTES: usize = 64 * 1024;
 
 /// The time that `bytes` take on the slowest supported link. Timeouts for large frames add it;
 /// otherwise every retry of such a frame would time out as well.
-pub(crate) fn transfer_time(bytes: usize) -> Duration {
+pub fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND)
 }
 
@@ -67,7 +67,7 @@ pub async fn write<W: AsyncWrite + Unpin, T: Serialize + ?Sized>(
 }
 
 /// Writes a frame for each value. Values that are ready together leave in one write.
-pub(crate) async fn write_all<W: AsyncWrite + Unpin, T: Serialize>(
+pub async fn write_all<W: AsyncWrite + Unpin, T: Serialize>(
     io: &mut W,
     values: impl Stream<Item = T>,
 ) -> Result<(), FrameError> {
@@ -83,7 +83,7 @@ pub(crate) async fn write_all<W: AsyncWrite + Unpin, T: Serialize>(
 }
 
 /// The frames of a stream, each of at most `limit` bytes, until it ends or fails.
-pub(crate) fn read_all<R: AsyncRead + Unpin, T: DeserializeOwned>(
+pub fn read_all<R: AsyncRead + Unpin, T: DeserializeOwned>(
     io: R,
     limit: usize,
 ) -> impl Stream<Item = Result<T, FrameError>> {
@@ -115,7 +115,7 @@ pub async fn read_bytes<R: AsyncRead + Unpin>(
 }
 
 /// Reads the length of a frame, at most `limit`; `None` if the stream ended before it.
-pub(crate) async fn read_length<R: AsyncRead + Unpin>(
+pub async fn read_length<R: AsyncRead + Unpin>(
     io: &mut R,
     limit: usize,
 ) -> Result<Option<usize>, FrameError> {
@@ -137,7 +137,7 @@ pub(crate) async fn read_length<R: AsyncRead + Unpin>(
 }
 
 /// Reads a body of `bytes`, after [`read_length`].
-pub(crate) async fn read_body<R: AsyncRead + Unpin>(
+pub async fn read_body<R: AsyncRead + Unpin>(
     io: &mut R,
     bytes: usize,
 ) -> Result<Vec<u8>, FrameError> {

@@ -1,5 +1,8 @@
 //! Sans-IO: decodes the input of a fuzz target; missing bytes are zero.
 
+/// The name and function of a fuzz target.
+pub type Target = (&'static str, fn(&[u8]));
+
 /// The remaining input.
 pub struct Input<'a>(pub &'a [u8]);
 

@@ -53,7 +53,7 @@ tokio::task_local! {
 
 /// Announces work that takes about as long as decoding `bytes`. The work must follow before the
 /// next `await`.
-pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
+pub fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
     poll_fn(move |cx| {
         let Some(mut turn) = TURN.get() else {
             return Poll::Ready(());
@@ -73,7 +73,7 @@ pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
 
 /// Runs `work` on a blocking thread instead of the pool, because it may wait for the disk. Long
 /// loops in `work` should check [`is_abandoned`].
-pub(crate) async fn blocking<R: Send + 'static>(
+pub async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, JoinError> {
     let abandoned = CancellationToken::new();
@@ -82,7 +82,7 @@ pub(crate) async fn blocking<R: Send + 'static>(
 }
 
 /// Whether this thread runs the work of a [`blocking`] call whose future was dropped.
-pub(crate) fn is_abandoned() -> bool {
+pub fn is_abandoned() -> bool {
     ABANDONED
         .try_with(CancellationToken::is_cancelled)
         .unwrap_or(false)
@@ -138,7 +138,7 @@ type PollFn<T, R> = fn(Pin<&mut T>, &mut Context<'_>) -> Poll<R>;
 
 /// A future or stream `T` with results `R`, whose heavy steps run on the pool. Awaiting it gives
 /// the next result.
-pub(crate) struct Metered<T, R> {
+pub struct Metered<T, R> {
     /// The future or stream; `None` while it is on the pool.
     work: Option<T>,
     poll: PollFn<T, R>,
@@ -155,7 +155,7 @@ struct Outcome<T, R> {
 
 impl<T: Unpin + Send + 'static, R: Send + 'static> Metered<T, R> {
     /// `poll` is the method that advances `work`, such as `Future::poll`.
-    pub(crate) fn new(work: T, poll: PollFn<T, R>) -> Self {
+    pub fn new(work: T, poll: PollFn<T, R>) -> Self {
         Metered {
             work: Some(work),
             poll,
@@ -165,7 +165,7 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Metered<T, R> {
     }
 
     /// The future or stream, unless the pool has it now.
-    pub(crate) fn get(&self) -> Option<&T> {
+    pub fn get(&self) -> Option<&T> {
         self.work.as_ref()
     }
 }

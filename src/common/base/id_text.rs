@@ -12,7 +12,7 @@ use multibase::Base;
 use super::{Cid, Multiaddr, PeerId};
 
 /// A type whose `FromStr` takes quadratic time.
-pub(crate) trait IdText: FromStr<Err: Display> {
+pub trait IdText: FromStr<Err: Display> {
     /// The longest text that is decoded.
     const MAX_TEXT_BYTES: usize;
 }
@@ -31,13 +31,13 @@ impl IdText for Multiaddr {
 }
 
 /// As `str::parse`, within the type's limit. The error is a message.
-pub(crate) fn decode<T: IdText>(text: &str) -> Result<T, String> {
+pub fn decode<T: IdText>(text: &str) -> Result<T, String> {
     check_length(text, T::MAX_TEXT_BYTES)?;
     T::from_str(text).map_err(|error| error.to_string())
 }
 
 /// Decodes a text of at most `max_bytes` that begins with the letter of its base.
-pub(crate) fn decode_multibase(text: &str, max_bytes: usize) -> Result<(Base, Vec<u8>), String> {
+pub fn decode_multibase(text: &str, max_bytes: usize) -> Result<(Base, Vec<u8>), String> {
     check_length(text, max_bytes)?;
     multibase::decode(text).map_err(|error| match error {
         multibase::Error::UnknownBase(prefix) => format!("unknown multibase prefix {prefix:?}"),

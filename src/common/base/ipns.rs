@@ -14,7 +14,7 @@ use super::{Keypair, PeerId, cbor};
 
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 mod generated {
-    include!("../../proto/ipns.rs");
+    include!("../proto/ipns.rs");
 }
 
 /// The specification's limit on the size of a record.

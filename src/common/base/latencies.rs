@@ -8,7 +8,7 @@ const BUCKETS_PER_DOUBLING: f64 = 8.0;
 const BUCKETS: usize = 256;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Latencies {
+pub struct Latencies {
     buckets: Vec<u64>,
     sum: Duration,
 }

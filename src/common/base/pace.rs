@@ -48,7 +48,7 @@ impl Pace {
     }
 
     /// Bytes a second, if there is a limit.
-    pub(crate) fn rate(&self) -> Option<u64> {
+    pub fn rate(&self) -> Option<u64> {
         Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
     }
 
@@ -72,7 +72,7 @@ impl Pace {
     }
 
     /// Refunds bytes that were charged in advance but never transferred.
-    pub(crate) fn refund(&self, bytes: usize) {
+    pub fn refund(&self, bytes: usize) {
         let Some(rate) = self.rate() else { return };
         let mut free_at = self.free_at.lock();
         let owed = free_at.saturating_duration_since(time::now());

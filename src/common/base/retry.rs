@@ -11,57 +11,58 @@ use std::time::Duration;
 use super::{HasKind, Kind, backoff::Backoff, random};
 
 /// For a lock or a file that another task or process on this machine is about to release.
-pub(crate) const LOCAL: Backoff = Backoff {
+pub const LOCAL: Backoff = Backoff {
     base: Duration::from_millis(10),
     max: Duration::from_millis(25),
 };
 
 /// For a request whose caller is waiting. The ceiling is below the length of an election, so the
 /// request reaches a new leader soon after there is one.
-pub(crate) const REQUEST: Backoff = Backoff {
+pub const REQUEST: Backoff = Backoff {
     base: Duration::from_millis(80),
     max: Duration::from_millis(125),
 };
 
 /// For an attempt that dials a peer or reconnects to a daemon, while a caller is waiting.
-pub(crate) const CONNECT: Backoff = Backoff {
+pub const CONNECT: Backoff = Backoff {
     base: Duration::from_millis(200),
     max: Duration::from_millis(350),
 };
 
 /// For a step of a job or of a long-lived service, which cannot continue without it.
-pub(crate) const SERVICE: Backoff = Backoff {
+pub const SERVICE: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(2),
 };
 
 /// For maintenance that no caller waits for.
-pub(crate) const BACKGROUND: Backoff = Backoff {
+pub const BACKGROUND: Backoff = Backoff {
     base: Duration::from_secs(5),
     max: Duration::from_secs(10),
 };
 
 /// Whether the operation that failed with `error` may succeed if it is repeated unchanged.
-pub(crate) fn is_transient(error: &impl HasKind) -> bool {
+pub fn is_transient(error: &impl HasKind) -> bool {
     error.kind().is_transient()
 }
 
 impl Kind {
     /// Whether an operation that failed in this way may succeed if it is repeated unchanged.
-    pub(crate) fn is_transient(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_transient(self) -> bool {
         matches!(self, Kind::Offline | Kind::Timeout | Kind::Busy)
     }
 }
 
 /// Counts the consecutive failures of one operation, and spaces its attempts.
 #[derive(Clone, Debug)]
-pub(crate) struct Retry {
+pub struct Retry {
     backoff: Backoff,
     failures: u32,
 }
 
 impl Retry {
-    pub(crate) const fn new(backoff: Backoff) -> Self {
+    pub const fn new(backoff: Backoff) -> Self {
         Retry {
             backoff,
             failures: 0,
@@ -69,18 +70,18 @@ impl Retry {
     }
 
     /// Counts a failure, and returns the time to wait before the next attempt.
-    pub(crate) fn next_delay(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         self.backoff.wait(self.failures, random::fraction())
     }
 
     /// Counts a failure, and waits until the next attempt is due.
-    pub(crate) async fn wait(&mut self) {
+    pub async fn wait(&mut self) {
         tokio::time::sleep(self.next_delay()).await;
     }
 
     /// Returns to the shortest wait. Call it after a success.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.failures = 0;
     }
 }

@@ -13,7 +13,7 @@ use super::heavy::Metered;
 
 /// Runs `work` on a thread that may block. The closure is boxed, so that tokio's generic code is
 /// compiled once per result type instead of once per caller.
-pub(crate) fn spawn_blocking<R: Send + 'static>(
+pub fn spawn_blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> JoinHandle<R> {
     let work: Box<dyn FnOnce() -> R + Send> = Box::new(work);
@@ -82,7 +82,8 @@ impl Tasks {
             }
         };
 
-        let task = Box::pin(task.instrument(tracing::debug_span!("task", name)));
+        let task =
+            Box::pin(task.instrument(tracing::debug_span!(target: log_target!(), "task", name)));
         #[allow(clippy::disallowed_methods)]
         self.tracker.spawn(Metered::new(task, Future::poll))
     }
@@ -103,7 +104,8 @@ impl Tasks {
     }
 
     /// Stops all tasks of the group when the guard is dropped, unless it is disarmed.
-    pub(crate) fn stop_on_drop(&self) -> DropGuard {
+    #[doc(hidden)]
+    pub fn stop_on_drop(&self) -> DropGuard {
         self.stop.clone().drop_guard()
     }
 
@@ -119,7 +121,7 @@ impl Tasks {
 
 /// Awaits `work`, and runs `helper` meanwhile, if there is one. The helper is dropped when the work
 /// ends.
-pub(crate) async fn alongside<T>(
+pub async fn alongside<T>(
     work: impl Future<Output = T>,
     helper: Option<impl Future<Output = ()>>,
 ) -> T {

@@ -9,7 +9,7 @@ use super::units::format_size;
 
 /// Streams a file as UTF-8, without its byte order mark and with LF for every CR and CRLF. Bytes
 /// that are invalid in UTF-8 pass through.
-pub(crate) fn decoder(file: impl Read) -> impl Read {
+pub fn decoder(file: impl Read) -> impl Read {
     let text = DecodeReaderBytesBuilder::new()
         .utf8_passthru(true)
         .strip_bom(true)
@@ -21,7 +21,7 @@ pub(crate) fn decoder(file: impl Read) -> impl Read {
 }
 
 /// Reads a whole file of at most `max_bytes` through [`decoder`].
-pub(crate) fn read_bytes(file: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
+pub fn read_bytes(file: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut file = file.take(max_bytes + 1);
     let mut text = Vec::new();
     decoder(&mut file).read_to_end(&mut text)?;
@@ -34,13 +34,13 @@ pub(crate) fn read_bytes(file: impl Read, max_bytes: u64) -> io::Result<Vec<u8>>
 }
 
 /// Reads a whole file of at most `max_bytes`, which must be text.
-pub(crate) fn read(file: impl Read, max_bytes: u64) -> io::Result<String> {
+pub fn read(file: impl Read, max_bytes: u64) -> io::Result<String> {
     let bytes = read_bytes(file, max_bytes)?;
     clean(str::from_utf8(&bytes).map_err(|_| unknown_encoding())?)
 }
 
 /// As [`read`], with U+FFFD for bytes that are invalid in UTF-8.
-pub(crate) fn read_lossy(file: impl Read, max_bytes: u64) -> io::Result<String> {
+pub fn read_lossy(file: impl Read, max_bytes: u64) -> io::Result<String> {
     clean(&String::from_utf8_lossy(&read_bytes(file, max_bytes)?))
 }
 

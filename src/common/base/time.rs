@@ -18,7 +18,7 @@ pub fn now() -> Instant {
 }
 
 /// The monotonic clock of tokio's timers, which tests can pause.
-pub(crate) fn timer_now() -> tokio::time::Instant {
+pub fn timer_now() -> tokio::time::Instant {
     #[allow(clippy::disallowed_methods)]
     tokio::time::Instant::now()
 }
@@ -46,7 +46,7 @@ impl WallClock {
 
     /// A sleep for long durations. Unlike a timer, it also counts the time in which the machine is
     /// suspended.
-    pub(crate) async fn sleep(&self, duration: Duration) {
+    pub async fn sleep(&self, duration: Duration) {
         const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
         let deadline = timer_now() + duration;
@@ -57,7 +57,6 @@ impl WallClock {
     }
 
     /// Sets the clock ahead by `by_ms`, or back if negative.
-    #[cfg(test)]
     pub fn set_wrong(&self, by_ms: i64) {
         self.skew_ms.store(by_ms, Ordering::Relaxed);
     }

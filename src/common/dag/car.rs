@@ -460,7 +460,7 @@ mod tests {
 
     #[test]
     fn published_archives() {
-        let Some(folder) = crate::dag::vectors::published("car") else {
+        let Some(folder) = test_support::published("car") else {
             return;
         };
         let load = |name: &str| read(&std::fs::read(folder.join(name)).unwrap(), 4096);

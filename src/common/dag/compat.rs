@@ -6,8 +6,8 @@ use super::{
     unixfs::DataType,
 };
 
-crate::base::renamed!(Parts => CidParts);
+renamed!(Parts => CidParts);
 
-crate::base::renamed!(Entry => DirEntry);
-crate::base::renamed!(Node => UnixFsNode);
-crate::base::renamed!(Kind => DataType);
+renamed!(Entry => DirEntry);
+renamed!(Node => UnixFsNode);
+renamed!(Kind => DataType);

@@ -9,7 +9,7 @@ const COPY_SPEEDUP: usize = 256;
 
 /// The work of reading a block, in decoded bytes. The data of a file is only copied, and counts for
 /// little.
-pub(crate) fn decoding_cost(cid: &Cid, block: &[u8]) -> usize {
+pub fn decoding_cost(cid: &Cid, block: &[u8]) -> usize {
     let copied = match Codec::from(cid.codec()) {
         Codec::Raw => block.len(),
         Codec::DagPb => leaf_data_bytes(block).unwrap_or(0),

@@ -129,7 +129,8 @@ pub enum DagError {
 }
 
 impl DagError {
-    pub(crate) fn malformed(codec: &'static str, reason: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn malformed(codec: &'static str, reason: impl Into<String>) -> Self {
         DagError::Malformed {
             codec,
             reason: reason.into(),

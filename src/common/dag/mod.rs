@@ -28,9 +28,11 @@ pub mod file;
 pub(crate) mod fuzz;
 #[doc(hidden)]
 pub mod hamt;
-pub(crate) mod outline;
+#[doc(hidden)]
+pub mod outline;
 mod params;
-pub(crate) mod parts;
+#[doc(hidden)]
+pub mod parts;
 #[doc(hidden)]
 pub mod path;
 #[doc(hidden)]
@@ -44,9 +46,10 @@ pub mod unixfs;
 mod wire;
 
 #[cfg(test)]
-pub(crate) mod vectors;
+mod vectors;
 
-pub(crate) use cost::decoding_cost;
+#[doc(hidden)]
+pub use cost::decoding_cost;
 pub use error::DagError;
 pub use params::{Chunking, ImportParams, Layout, MAX_CHUNK_BYTES, SizeEstimation};
 pub use path::DagPath;

@@ -41,7 +41,8 @@ impl DagPath {
     }
 
     /// Splits `bare`, which is `text` without its prefix, into the root and the names below it.
-    pub(crate) fn split<'a>(text: &str, bare: &'a str) -> Result<(&'a str, Vec<String>), DagError> {
+    #[doc(hidden)]
+    pub fn split<'a>(text: &str, bare: &'a str) -> Result<(&'a str, Vec<String>), DagError> {
         let bad = |reason: String| bad_path(text, reason);
         if text.len() > MAX_PATH_BYTES {
             return Err(bad(format!("it is longer than {MAX_PATH_BYTES} bytes")));
@@ -64,7 +65,8 @@ impl DagPath {
     }
 
     /// `text` without its `ipfs://`, `ipfs:` or `/ipfs/` prefix.
-    pub(crate) fn bare(text: &str) -> &str {
+    #[doc(hidden)]
+    pub fn bare(text: &str) -> &str {
         let known = ["ipfs://", "ipfs:", "/ipfs/"]
             .iter()
             .find_map(|prefix| text.strip_prefix(prefix));

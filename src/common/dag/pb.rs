@@ -130,7 +130,7 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
 }
 
 /// The mean declared size of the chunks that a file's node links to; `None` for other nodes.
-pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
+pub fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
     let mut links = 0;
     let mut total = 0u64;
     let mut named = false;
@@ -149,14 +149,14 @@ pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
 }
 
 /// An encoded link, in which absent fields differ from empty ones.
-pub(crate) struct RawLink<'a> {
+pub struct RawLink<'a> {
     pub cid: Cid,
     pub name: Option<&'a [u8]>,
     pub tsize: Option<u64>,
 }
 
 /// Calls `each` for the links of a node; returns its data.
-pub(crate) fn walk<'a>(
+pub fn walk<'a>(
     bytes: &'a [u8],
     mut each: impl FnMut(RawLink<'a>),
 ) -> Result<Option<&'a [u8]>, DagError> {

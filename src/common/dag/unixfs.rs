@@ -121,7 +121,8 @@ impl UnixFs {
     }
 
     /// The size of a file. Other implementations may omit `filesize`.
-    pub(crate) fn size(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn size(&self) -> u64 {
         self.filesize.unwrap_or_else(|| {
             let own = self.data.as_ref().map_or(0, |data| data.len() as u64);
             self.blocksizes
@@ -310,7 +311,7 @@ mod tests {
     /// The message as compiled from `proto/unixfs.proto`.
     mod oracle {
         #![allow(missing_docs, clippy::all, clippy::pedantic)]
-        include!("../../proto/unixfs.rs");
+        include!("../proto/unixfs.rs");
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::{
     *,
 };
 use crate::base::Hash;
-pub(crate) use crate::base::vectors::{loudly, published};
+use test_support::published;
 
 /// The input bytes of IPIP-499: a ChaCha20 keystream.
 struct Keystream(chacha20::ChaCha20);

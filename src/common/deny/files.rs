@@ -21,7 +21,7 @@ struct FileVersion {
 
 /// A deny list file and the rules last read from it.
 #[derive(Clone, Default)]
-pub(crate) struct ListFile {
+pub struct ListFile {
     pub path: PathBuf,
     /// Why the file's current content could not be loaded. Its previous rules still apply.
     pub error: Option<String>,
@@ -31,12 +31,12 @@ pub(crate) struct ListFile {
 
 impl ListFile {
     /// The number of rules in force.
-    pub(crate) fn rules(&self) -> usize {
+    pub fn rules(&self) -> usize {
         self.list.count
     }
 
     /// Describes the first invalid line and says how many there are; `None` if all are valid.
-    pub(crate) fn faults(&self) -> Option<String> {
+    pub fn faults(&self) -> Option<String> {
         let first = self.list.first_fault.as_ref()?;
         Some(match self.list.faults {
             1 => first.clone(),
@@ -71,9 +71,9 @@ impl ListFile {
         self.list = Arc::new(read?);
         self.error = None;
 
-        tracing::info!(file = %self.path.display(), rules = self.rules(), "read a deny list");
+        info!(file = %self.path.display(), rules = self.rules(), "read a deny list");
         if let Some(faults) = self.faults() {
-            tracing::warn!("{}: {faults}", self.path.display());
+            warn!("{}: {faults}", self.path.display());
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl ListFile {
         let message = Some(error.to_string());
         if self.error != message {
             self.error = message;
-            tracing::warn!(file = %self.path.display(), %error, "failed to read a deny list");
+            warn!(file = %self.path.display(), %error, "failed to read a deny list");
         }
     }
 }

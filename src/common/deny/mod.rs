@@ -24,7 +24,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use crate::base::{Cid, HasKind, Kind, PeerId, Tasks, spawn_blocking};
 use rules::{Action, Query};
 
-pub(crate) use files::ListFile;
+pub use files::ListFile;
 #[cfg(any(fuzzing, test))]
 pub(crate) use list::fuzz;
 
@@ -33,7 +33,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first component of a content path: a CID, an IPNS key or a DNSLink domain.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Root<'a> {
+pub enum Root<'a> {
     Cid(&'a Cid),
     Key(&'a PeerId),
     Domain(&'a str),
@@ -42,13 +42,13 @@ pub(crate) enum Root<'a> {
 /// The error for denied content. Anyone may see the message, so it does not name the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this content is blocked and cannot be provided: it is on a deny list of this node")]
-pub(crate) struct Denied {
+pub struct Denied {
     status: u16,
 }
 
 impl Denied {
     /// The HTTP status: 410, or the rule's hint `gateway_status`.
-    pub(crate) fn status(&self) -> u16 {
+    pub fn status(&self) -> u16 {
         self.status
     }
 }
@@ -61,14 +61,14 @@ impl HasKind for Denied {
 
 /// A list or a folder of lists cannot be read.
 #[derive(Debug)]
-pub(crate) struct Unreadable {
+pub struct Unreadable {
     pub file: PathBuf,
     pub reason: String,
 }
 
 /// All deny lists of a node. Cheap to clone; the default denies nothing.
 #[derive(Clone, Default)]
-pub(crate) struct DenyList(Arc<Inner>);
+pub struct DenyList(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -81,10 +81,7 @@ struct Inner {
 impl DenyList {
     /// Reads the `*.deny` files of `folders`, which need not exist, and follows their changes until
     /// `tasks` stop.
-    pub(crate) async fn watch(
-        folders: Vec<PathBuf>,
-        tasks: &Tasks,
-    ) -> Result<DenyList, Unreadable> {
+    pub async fn watch(folders: Vec<PathBuf>, tasks: &Tasks) -> Result<DenyList, Unreadable> {
         let lists = DenyList(Arc::new(Inner {
             folders,
             ..Inner::default()
@@ -130,23 +127,23 @@ impl DenyList {
     }
 
     /// The lists. Later ones override earlier ones.
-    pub(crate) fn files(&self) -> Vec<ListFile> {
+    pub fn files(&self) -> Vec<ListFile> {
         self.read().clone()
     }
 
     /// Whether there is no rule.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.0.has_rules.load(Ordering::Acquire)
     }
 
     /// Checks a single block.
-    pub(crate) fn check_block(&self, cid: &Cid) -> Result<(), Denied> {
+    pub fn check_block(&self, cid: &Cid) -> Result<(), Denied> {
         self.check(Root::Cid(cid), &[])
     }
 
     /// Checks a path before it is resolved. Without a rule for the path itself, that of its root
     /// applies.
-    pub(crate) fn check(&self, root: Root<'_>, segments: &[String]) -> Result<(), Denied> {
+    pub fn check(&self, root: Root<'_>, segments: &[String]) -> Result<(), Denied> {
         if self.is_empty() || matches!(root, Root::Cid(cid) if rules::is_exempt(cid)) {
             return Ok(());
         }
@@ -170,7 +167,7 @@ impl DenyList {
         let query = Query::new(root, path);
         self.read().iter().rev().find_map(|file| {
             let rule = file.list.rules.last_match(&query)?;
-            tracing::debug!(
+            debug!(
                 file = %file.path.display(),
                 line = rule.line,
                 ?root,

@@ -129,7 +129,7 @@ fn is_local_v6(ip: Ipv6Addr) -> bool {
 }
 
 /// Whether the address is a loopback address.
-pub(crate) fn is_loopback(address: &Multiaddr) -> bool {
+pub fn is_loopback(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_loopback(),
         Some(Protocol::Ip6(ip)) => ip.is_loopback(),
@@ -164,7 +164,7 @@ pub(super) fn is_private(address: &Multiaddr) -> bool {
 
 /// Guesses the addresses of a node behind a NAT: its private addresses with the NAT's IP address
 /// `outer` and the same ports. Empty if the node has that IP address itself.
-pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
+pub fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
     let mut addrs = Vec::new();
     if outer.is_loopback() || own.iter().any(|own| ip(own) == Some(outer)) {
         return addrs;

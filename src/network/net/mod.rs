@@ -56,29 +56,35 @@ const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 /// The tag of [`Peers::protect`] for hubs: peers that all nodes of a group reach, such as a
 /// cluster's masters. They get every provider record and are asked in every search, because the
 /// closest servers of a key may be out of reach for some nodes.
-pub(crate) const HUB: &str = "hub";
+#[doc(hidden)]
+pub const HUB: &str = "hub";
 
-pub(crate) use address::{is_loopback, translated};
 #[cfg(any(fuzzing, test))]
 pub(crate) use dht::fuzz::message as fuzz_dht;
 pub use dht::{Dht, DhtStore, MemoryDhtStore, ProviderRecord, StoreChange, StoreRecord};
-pub(crate) use dht::{SweepOrder, is_announced};
 pub use discovery::{Discovery, PUBLIC_BOOTSTRAP, rendezvous::rendezvous_key};
 pub use error::NetError;
 pub use gossip::{Gossip, Incoming};
 pub use options::{Connectivity, NetLimits, NetOptions, Profile};
-pub(crate) use peer_filter::{Admitted, Disclosure, PeerFilter, Privacy};
+pub(crate) use peer_filter::PeerFilter;
 pub use peers::{Direction, PeerEvent, PeerInfo, Peers};
 pub use reachability::{PortMapping, Reachability};
 pub use service::has_ipv6;
 pub use streams::{Class, Inbound, RateLimits, Stream, Streams};
 pub use swarm::resources::Resource;
-pub(crate) use transport::bandwidth::{Bandwidth, Traffic};
-pub(crate) use transport::hosts::resolve_host;
+pub(crate) use transport::bandwidth::Bandwidth;
 #[cfg(any(fuzzing, test))]
 pub(crate) use transport::muxer::fuzz as fuzz_yamux;
 pub use transport::{
     certificate::WebSocketCertificate, filters::AddressFilter, swarm_key::SwarmKey,
+};
+#[doc(hidden)]
+pub use {
+    address::{is_loopback, translated},
+    dht::{SweepOrder, is_announced},
+    peer_filter::{Admitted, Disclosure, Privacy},
+    transport::bandwidth::Traffic,
+    transport::hosts::resolve_host,
 };
 
 /// The network of a node. Cheap to clone; clones share one swarm.
@@ -351,17 +357,20 @@ impl Net {
     }
 
     /// Resolves when the swarm's task has ended: with its group, or by a panic.
-    pub(crate) async fn ended(&self) {
+    #[doc(hidden)]
+    pub async fn ended(&self) {
         self.inner.gossip.commands.closed().await;
     }
 
     /// The bytes exchanged with peers.
-    pub(crate) fn bandwidth(&self) -> &Bandwidth {
+    #[doc(hidden)]
+    pub fn bandwidth(&self) -> &Bandwidth {
         &self.inner.bandwidth
     }
 
     /// Which peers may see the reserved topics and the content.
-    pub(crate) fn filter(&self) -> &PeerFilter {
+    #[doc(hidden)]
+    pub fn filter(&self) -> &PeerFilter {
         &self.inner.filter
     }
 
@@ -401,7 +410,8 @@ impl Net {
     }
 
     /// Locks the registry of [`Net::metrics`].
-    pub(crate) fn lock_metrics(&self) -> std::sync::MutexGuard<'_, Registry> {
+    #[doc(hidden)]
+    pub fn lock_metrics(&self) -> std::sync::MutexGuard<'_, Registry> {
         self.inner
             .registry
             .lock()

@@ -120,7 +120,8 @@ pub struct Connectivity {
     /// `None` closes only as many as new ones need.
     pub low_water: Option<u32>,
     /// The data that is hidden from outsiders, starting with the first connection.
-    pub(crate) privacy: super::Privacy,
+    #[doc(hidden)]
+    pub privacy: super::Privacy,
 }
 
 impl Connectivity {

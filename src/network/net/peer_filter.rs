@@ -19,7 +19,7 @@ use crate::base::PeerId;
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Privacy {
+pub enum Privacy {
     #[default]
     Open,
     Topics,
@@ -28,7 +28,7 @@ pub(crate) enum Privacy {
 
 /// A snapshot of a [`PeerFilter`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Admitted {
+pub struct Admitted {
     pub privacy: Privacy,
     pub peers: Arc<HashSet<PeerId>>,
 }
@@ -58,7 +58,7 @@ type DisclosedKey = (Extent, Vec<u8>);
 
 /// The admitted peers, and the DHT keys disclosed to outsiders. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PeerFilter {
+pub struct PeerFilter {
     admitted: watch::Sender<Admitted>,
     /// The DHT keys that outsiders may see, each with the number of its [`Disclosure`]s.
     disclosed: Arc<Mutex<HashMap<DisclosedKey, usize>>>,
@@ -132,7 +132,7 @@ impl PeerFilter {
 
 /// Keeps a key visible to outsiders until it is dropped. See [`PeerFilter::disclose`].
 #[must_use]
-pub(crate) struct Disclosure {
+pub struct Disclosure {
     filter: PeerFilter,
     key: DisclosedKey,
 }

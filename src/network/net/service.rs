@@ -137,7 +137,7 @@ impl Service {
             SwarmEvent::Behaviour(BehaviourEvent::Ping(event)) => {
                 self.metrics.record(&event);
                 if self.peers.pinged(&event) {
-                    tracing::debug!(
+                    debug!(
                         peer = %event.peer,
                         "closing a connection that does not answer pings"
                     );
@@ -222,7 +222,7 @@ impl Service {
         let streams = &self.swarm.behaviour().streams;
         let surplus = streams.surplus(fresh, self.connections, self.low_water);
         for connection in surplus {
-            tracing::debug!(%connection, "closing a connection to stay within the limit");
+            debug!(%connection, "closing a connection to stay within the limit");
             self.swarm.close_connection(connection);
         }
     }

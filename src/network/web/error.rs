@@ -9,7 +9,7 @@ use crate::base::{HasKind, Kind};
 
 /// Why a certificate could not be used, or a request got no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WebError {
+pub enum WebError {
     /// A file with certificates or a key is unusable.
     #[error("cannot use {}: {reason}", path.display())]
     File { path: PathBuf, reason: String },

@@ -16,14 +16,12 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 
-pub(crate) use axum::{
-    body::{Body, to_bytes},
-    extract::Request,
-    response::Response,
-};
-pub(crate) use client::{Client, ClientOptions, IpFilter};
-pub(crate) use error::WebError;
-pub(crate) use server::{
+pub use axum::body::{Body, to_bytes};
+pub use axum::extract::Request;
+pub use axum::response::Response;
+pub use client::{Client, ClientOptions, IpFilter};
+pub use error::WebError;
+pub use server::{
     Acceptor, Connection, Handler, Listener, Remote, Server, ServerOptions, Tls, handler,
 };
 

@@ -31,7 +31,7 @@ const BATCHES_IN_FLIGHT: usize = 2;
 /// Bytes between two background syncs, which shorten the sync at the end.
 const SYNC_BYTES: usize = 64 * 1024 * 1024;
 /// Roots of one request that are pinned at once, and so share a sync.
-pub(crate) const CONCURRENT_PINS: usize = 64;
+pub const CONCURRENT_PINS: usize = 64;
 
 /// Stores blocks in batches.
 pub(super) struct BlockSink {
@@ -312,7 +312,8 @@ impl Content {
     }
 
     /// Names a peer that may have `root`, in case it has to be fetched.
-    pub(crate) fn hint(&self, root: &Cid, peer: PeerId) {
+    #[doc(hidden)]
+    pub fn hint(&self, root: &Cid, peer: PeerId) {
         if let Some(routing) = &self.routing {
             routing.hint(root, peer, Vec::new());
         }
@@ -320,7 +321,8 @@ impl Content {
 
     /// Like [`Content::announce`], but may be delayed by some seconds. For content that other nodes
     /// already provide.
-    pub(crate) async fn announce_later(&self, root: &Cid) {
+    #[doc(hidden)]
+    pub async fn announce_later(&self, root: &Cid) {
         let Some(routing) = &self.routing else { return };
         routing.provide_later(root).await;
 

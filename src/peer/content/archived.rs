@@ -27,7 +27,7 @@ const MAX_PATH_BYTES: usize = 4_096;
 
 /// Content with missing blocks.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Incomplete {
+pub struct Incomplete {
     /// The root CID
     pub cid: String,
     /// The name of its pin; `cluster` for a copy of a cluster pin, `files` for the files tree
@@ -40,7 +40,7 @@ pub(crate) struct Incomplete {
 
 impl Incomplete {
     /// Formats a report: one line that begins with `label`, then one for each path.
-    pub(crate) fn describe(&self, label: &str) -> String {
+    pub fn describe(&self, label: &str) -> String {
         let name = self
             .name
             .as_ref()
@@ -61,7 +61,7 @@ impl Incomplete {
 
 /// The result of [`Content::branches_outside`].
 #[derive(Default)]
-pub(crate) struct Branches {
+pub struct Branches {
     /// The DAGs that are partly in the tier.
     pub roots: CidSet,
     /// The branch blocks of these DAGs that are not in the tier.
@@ -70,7 +70,7 @@ pub(crate) struct Branches {
 
 /// Which missing blocks make a DAG count as incomplete.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub enum Lack {
     Any,
     /// Only blocks lost with a damaged pack, not blocks that were never fetched.
     InDamagedPack,
@@ -78,7 +78,8 @@ pub(crate) enum Lack {
 
 impl Content {
     /// Reports each of `pins` that has missing blocks.
-    pub(crate) async fn incomplete(
+    #[doc(hidden)]
+    pub async fn incomplete(
         &self,
         pins: &[Pin],
         lack: Lack,
@@ -103,7 +104,8 @@ impl Content {
 
     /// Fetches from peers the blocks that pinned and held DAGs have lost in damaged packs.
     /// `timeout` applies to each block.
-    pub(crate) async fn heal_archived(&self, timeout: Duration) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn heal_archived(&self, timeout: Duration) -> Result<(), ContentError> {
         let repairing = self.for_purpose(Purpose::Repair).with_timeout(timeout);
         let mut search = MissingSearch::new(self, Lack::InDamagedPack);
 
@@ -124,7 +126,7 @@ impl Content {
                     PinKind::Direct => source.claim(&pin.cid).await.map(drop),
                 };
                 if let Err(error) = fetched {
-                    tracing::debug!(root = %pin.cid, %error, "failed to repair archived content");
+                    debug!(root = %pin.cid, %error, "failed to repair archived content");
                 }
             }
         }
@@ -133,7 +135,8 @@ impl Content {
 
     /// Finds the DAGs that have blocks in a tier but also branches (blocks with links) outside it.
     /// `is_in_tier` is called with a pack's ID.
-    pub(crate) async fn branches_outside(
+    #[doc(hidden)]
+    pub async fn branches_outside(
         &self,
         roots: &[Cid],
         is_in_tier: &(dyn Fn(u64) -> bool + Sync),
@@ -192,11 +195,8 @@ impl Content {
     }
 
     /// Counts the blocks of `set` that `pins` reach. `set` contains [`by_hash`] CIDs.
-    pub(crate) async fn count_reached(
-        &self,
-        pins: &[Pin],
-        set: &CidSet,
-    ) -> Result<u64, ContentError> {
+    #[doc(hidden)]
+    pub async fn count_reached(&self, pins: &[Pin], set: &CidSet) -> Result<u64, ContentError> {
         let mut walk = self.blocks_of(pins).skipping_missing();
         let mut seen = CidSet::default();
         let mut count = 0;
@@ -212,7 +212,7 @@ impl Content {
 }
 
 /// The raw CID of the same hash, which is equal for all CIDs that name one stored block.
-pub(crate) fn by_hash(cid: &Cid) -> Cid {
+pub fn by_hash(cid: &Cid) -> Cid {
     Cid::new_v1(crate::base::Codec::Raw.code(), *cid.hash())
 }
 

@@ -160,7 +160,7 @@ impl BlockSource {
             Ok::<(), StoreError>(())
         };
         if let Err(error) = Box::pin(writing).await {
-            tracing::warn!(%error, "failed to record the root of fetched content");
+            warn!(%error, "failed to record the root of fetched content");
         }
     }
 
@@ -412,7 +412,7 @@ impl BlockSource {
             && *cid == self.root
             && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
         {
-            tracing::warn!(%error, "failed to record the root of fetched content");
+            warn!(%error, "failed to record the root of fetched content");
         }
     }
 
@@ -519,11 +519,11 @@ impl BlockSource {
 }
 
 /// Sends the items of a [`channel_stream`].
-pub(crate) type Sender<T> = mpsc::Sender<Result<T, ContentError>>;
+pub type Sender<T> = mpsc::Sender<Result<T, ContentError>>;
 
 /// A stream of the items that `produce` sends. Polling the stream runs `produce`; dropping it
 /// cancels the work.
-pub(crate) fn channel_stream<T, P, F>(
+pub fn channel_stream<T, P, F>(
     bound: usize,
     produce: P,
 ) -> BoxStream<'static, Result<T, ContentError>>
@@ -549,7 +549,7 @@ where
 }
 
 /// The error of a send after the stream was dropped; no caller sees it.
-pub(crate) fn stream_closed<E>(_: E) -> ContentError {
+pub fn stream_closed<E>(_: E) -> ContentError {
     ContentError::Internal {
         what: "the stream was dropped".into(),
     }

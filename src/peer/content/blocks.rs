@@ -63,11 +63,8 @@ impl Content {
     /// The first half of [`Content::block_put`], for several blocks that share a sync. The caller
     /// holds [`Blocks::adding`](crate::store::Blocks::adding) until [`Content::commit_blocks`] has
     /// returned.
-    pub(crate) async fn store_block(
-        &self,
-        data: Bytes,
-        format: BlockFormat,
-    ) -> Result<Cid, ContentError> {
+    #[doc(hidden)]
+    pub async fn store_block(&self, data: Bytes, format: BlockFormat) -> Result<Cid, ContentError> {
         self.check_supplied_size(data.len())?;
 
         let is_v0 =
@@ -88,7 +85,8 @@ impl Content {
     }
 
     /// Makes stored blocks durable, pins them if requested, and announces them.
-    pub(crate) async fn commit_blocks(&self, cids: &[Cid], pin: bool) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn commit_blocks(&self, cids: &[Cid], pin: bool) -> Result<(), ContentError> {
         self.repo.blocks().sync().await?;
         if !pin {
             self.list_added(cids).await?;

@@ -7,7 +7,8 @@ use crate::base::Cid;
 
 impl Content {
     /// The buckets that hold archived blocks of a DAG. Sends no request to them.
-    pub(crate) async fn buckets_of(&self, root: Cid) -> Result<BTreeSet<String>, ContentError> {
+    #[doc(hidden)]
+    pub async fn buckets_of(&self, root: Cid) -> Result<BTreeSet<String>, ContentError> {
         let blocks = self.repo.blocks();
         let mut found = BTreeSet::new();
         let Some(archive) = blocks.archive().filter(|_| blocks.archived().blocks > 0) else {

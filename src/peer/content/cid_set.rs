@@ -54,16 +54,16 @@ impl<V> CidMap<V> {
 
 /// A set of CIDs.
 #[derive(Default)]
-pub(crate) struct CidSet(CidMap<()>);
+pub struct CidSet(CidMap<()>);
 
 impl CidSet {
     /// True when the CID is new.
-    pub(crate) fn insert(&mut self, cid: &Cid) -> bool {
+    pub fn insert(&mut self, cid: &Cid) -> bool {
         self.0.insert(cid, ()).is_none()
     }
 
     /// Whether the CID is in the set.
-    pub(crate) fn contains(&self, cid: &Cid) -> bool {
+    pub fn contains(&self, cid: &Cid) -> bool {
         self.0.contains(cid)
     }
 }

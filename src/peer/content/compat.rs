@@ -10,18 +10,18 @@ use super::{
 
 #[doc(hidden)]
 pub use super::repo_transfer as moving;
-crate::base::renamed!(News => AddEventFilter);
-crate::base::renamed!(Mend => Repair);
-crate::base::renamed!(Verified => VerifyEvent);
-crate::base::renamed!(Found => WalkEvent);
-crate::base::renamed!(Rules => IgnoreRules);
-crate::base::renamed!(Stamps => TarMetadata);
+renamed!(News => AddEventFilter);
+renamed!(Mend => Repair);
+renamed!(Verified => VerifyEvent);
+renamed!(Found => WalkEvent);
+renamed!(Rules => IgnoreRules);
+renamed!(Stamps => TarMetadata);
 #[doc(hidden)]
 pub use super::repo_transfer::ImportSource as Origin;
-crate::base::renamed!(Got => SourceBlock);
-crate::base::renamed!(TakeFiles => FilesImport);
-crate::base::renamed!(LeftBehind => Skipped);
-crate::base::renamed!(MoveError => TransferError);
-crate::base::renamed!(MoveEvent => ImportEvent);
-crate::base::renamed!(Moved => ImportProgress);
-crate::base::renamed!(Counts => ImportCounters);
+renamed!(Got => SourceBlock);
+renamed!(TakeFiles => FilesImport);
+renamed!(LeftBehind => Skipped);
+renamed!(MoveError => TransferError);
+renamed!(MoveEvent => ImportEvent);
+renamed!(Moved => ImportProgress);
+renamed!(Counts => ImportCounters);

@@ -21,7 +21,8 @@ pub(super) type CompleteRoots = Mutex<HashMap<Cid, Instant>>;
 
 impl Content {
     /// As [`Content::holds`], but a "yes" may be some seconds old.
-    pub(crate) async fn held_lately(&self, root: &Cid) -> Result<bool, ContentError> {
+    #[doc(hidden)]
+    pub async fn held_lately(&self, root: &Cid) -> Result<bool, ContentError> {
         if self
             .complete
             .lock()

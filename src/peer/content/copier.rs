@@ -28,7 +28,7 @@ const REFUSAL_TTL: Duration = Duration::from_secs(6 * 3_600);
 const MAX_BATCH_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CopyFailure {
+pub enum CopyFailure {
     #[error(
         "not enough space: at least {} needed, {} free. Remove pins, or raise `storage.max`",
         format_size(*.needed),
@@ -42,7 +42,7 @@ pub(crate) enum CopyFailure {
 }
 
 impl CopyFailure {
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         match self {
             CopyFailure::NoSpace { .. } => true,
             CopyFailure::OverQuota { .. } => false,
@@ -60,7 +60,7 @@ struct Refusal {
     at: Instant,
 }
 
-pub(crate) struct Copier {
+pub struct Copier {
     content: Content,
     dags: Semaphore,
     /// DAGs that take much of the free space go one by one: together they could all fail halfway.
@@ -72,7 +72,7 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    pub(crate) fn new(content: &Content) -> Self {
+    pub fn new(content: &Content) -> Self {
         Copier {
             content: content.for_purpose(Purpose::Cluster),
             dags: Semaphore::new(CONCURRENT_DAGS),
@@ -86,7 +86,7 @@ impl Copier {
     ///
     /// Returns a hold on `root`. As blocks arrive from the root down, it protects them without an
     /// `AddGuard`, which would keep all newer garbage too.
-    pub(crate) async fn fetch(
+    pub async fn fetch(
         &self,
         root: Cid,
         quota: impl Future<Output = u64>,
@@ -107,12 +107,12 @@ impl Copier {
     }
 
     /// Whether a fetch of this root is running, or has ended halfway.
-    pub(crate) fn is_unfinished(&self, root: &Cid) -> bool {
+    pub fn is_unfinished(&self, root: &Cid) -> bool {
         self.unfinished().contains(root)
     }
 
     /// A lower bound of the size of a DAG that was refused for a quota.
-    pub(crate) fn size_over_quota(&self, root: &Cid) -> Option<u64> {
+    pub fn size_over_quota(&self, root: &Cid) -> Option<u64> {
         self.refusal(root)
             .filter(|refusal| refusal.is_for_quota)
             .map(|refusal| refusal.bytes)

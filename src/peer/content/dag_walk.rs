@@ -39,7 +39,8 @@ impl Content {
     }
 
     /// Walks `cid`, and asks the providers of `root` for it: only roots are announced.
-    pub(crate) fn walk_below(
+    #[doc(hidden)]
+    pub fn walk_below(
         &self,
         root: Cid,
         cid: Cid,
@@ -55,7 +56,8 @@ impl Content {
 
     /// Walks a directory without its entries `skipped`. It has no prefetch, which would fetch those
     /// too.
-    pub(crate) fn walk_except(
+    #[doc(hidden)]
+    pub fn walk_except(
         &self,
         root: Cid,
         skipped: Vec<Vec<u8>>,

@@ -13,10 +13,8 @@ use crate::{
 
 impl Content {
     /// The entries of a directory, sorted by name; at most a million.
-    pub(crate) async fn directory_links(
-        &self,
-        directory: Cid,
-    ) -> Result<Vec<DirEntry>, ContentError> {
+    #[doc(hidden)]
+    pub async fn directory_links(&self, directory: Cid) -> Result<Vec<DirEntry>, ContentError> {
         let source = self.source(directory).reading();
         let mut entries: Vec<DirEntry> = list(&source, directory)
             .take(MAX_ENTRIES + 1)
@@ -37,7 +35,8 @@ impl Content {
 
     /// Stores a directory, sharded if it is large, and neither syncs nor pins it. Returns its CID
     /// and the DAG's size.
-    pub(crate) async fn put_directory(
+    #[doc(hidden)]
+    pub async fn put_directory(
         &self,
         entries: &[DirEntry],
         params: &ImportParams,

@@ -20,7 +20,7 @@ const CONCURRENT_FETCHES: usize = 64;
 const QUEUE_LENGTH: usize = 64;
 
 /// Which nodes at a path are wanted.
-pub(crate) enum Selection {
+pub enum Selection {
     /// The node at the path.
     Itself,
     /// The entries of a directory.
@@ -35,7 +35,7 @@ pub(crate) enum Selection {
     Chunks,
 }
 
-pub(crate) struct TreeEntry {
+pub struct TreeEntry {
     pub name: Vec<u8>,
     pub cid: Cid,
     /// Unknown if its block was not read.
@@ -82,7 +82,8 @@ impl TreeEntry {
 
 impl Content {
     /// Streams the selected nodes in order, up to the first error.
-    pub(crate) fn entries(
+    #[doc(hidden)]
+    pub fn entries(
         &self,
         path: DagPath,
         selection: Selection,

@@ -183,7 +183,8 @@ impl ContentError {
         )
     }
 
-    pub(crate) fn io(path: impl Into<PathBuf>, source: impl Into<io::Error>) -> Self {
+    #[doc(hidden)]
+    pub fn io(path: impl Into<PathBuf>, source: impl Into<io::Error>) -> Self {
         ContentError::Io {
             path: path.into(),
             source: source.into(),
@@ -191,7 +192,8 @@ impl ContentError {
     }
 
     /// The error for a task that panicked or was cancelled.
-    pub(crate) fn joined(error: tokio::task::JoinError) -> Self {
+    #[doc(hidden)]
+    pub fn joined(error: tokio::task::JoinError) -> Self {
         ContentError::Internal {
             what: error.to_string(),
         }

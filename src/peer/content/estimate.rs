@@ -25,14 +25,15 @@ const MAX_FETCHED_BYTES: u64 = 64 << 20;
 
 /// Which blocks of a DAG count.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub enum Counted {
     All,
     Missing,
 }
 
 impl Content {
     /// The size that the root of a DAG declares. Fetches the root.
-    pub(crate) async fn declared_size(&self, root: Cid) -> Result<u64, ContentError> {
+    #[doc(hidden)]
+    pub async fn declared_size(&self, root: Cid) -> Result<u64, ContentError> {
         let source = self.source(root);
         let mut total = declared_by(&source, &root).await?;
 
@@ -51,7 +52,8 @@ impl Content {
 
     /// A lower bound of the size of a DAG's distinct blocks, if it exceeds `limit`; `None` if the
     /// DAG may fit.
-    pub(crate) async fn size_above(
+    #[doc(hidden)]
+    pub async fn size_above(
         &self,
         root: Cid,
         limit: u64,

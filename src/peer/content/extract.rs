@@ -41,7 +41,7 @@ const ALLOCATION_BYTES: u64 = 32 << 20;
 const MIN_ALLOCATION_BYTES: u64 = 1 << 20;
 
 /// A callback that receives the path, attributes and metadata of each completed file.
-pub(crate) type FileObserver = Box<dyn FnMut(&[Vec<u8>], Attributes, &Metadata) + Send>;
+pub type FileObserver = Box<dyn FnMut(&[Vec<u8>], Attributes, &Metadata) + Send>;
 
 /// Writes a tree. A root that is a file goes to `out`, or to `name` in it when `out` is a folder; a
 /// root that is a directory becomes `out`, or is merged into it. A new `out` appears complete or
@@ -70,7 +70,7 @@ pub async fn extract_tar(
     extract_tar_observed(pieces, out, name, None).await
 }
 
-pub(crate) async fn extract_tar_observed(
+pub async fn extract_tar_observed(
     pieces: impl Stream<Item = std::io::Result<Bytes>> + Send,
     out: &Path,
     name: PathBuf,
@@ -657,7 +657,7 @@ impl Drop for TreeWriter {
 
 /// Sets the recorded mode and time. Drops setuid and setgid, which would let untrusted content
 /// choose a program's user.
-pub(crate) fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno> {
+pub fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno> {
     if let Some(mode) = attributes.mode.filter(|mode| mode & 0o7777 != 0) {
         rfs::fchmod(&file, Mode::from_raw_mode((mode & 0o777) as rfs::RawMode))?;
     }
@@ -667,7 +667,7 @@ pub(crate) fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result
 }
 
 /// Sets access and modification time to the recorded one, as Kubo does.
-pub(crate) fn timestamps((seconds, nanos): (i64, u32)) -> Timestamps {
+pub fn timestamps((seconds, nanos): (i64, u32)) -> Timestamps {
     let time = Timespec {
         tv_sec: seconds,
         tv_nsec: nanos.into(),

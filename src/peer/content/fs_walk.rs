@@ -76,7 +76,7 @@ pub struct Walker {
 /// Entries that a walk's events do not reveal: the ignored ones, and symbolic links, which it may
 /// follow.
 #[derive(Debug, Default)]
-pub(crate) struct WalkNotes {
+pub struct WalkNotes {
     pub left_out: Vec<PathBuf>,
     pub symlinks: Vec<PathBuf>,
 }
@@ -106,7 +106,8 @@ impl Walker {
     }
 
     /// Takes the notes collected since the last call. The first call starts collecting them.
-    pub(crate) fn take_notes(&mut self) -> WalkNotes {
+    #[doc(hidden)]
+    pub fn take_notes(&mut self) -> WalkNotes {
         self.notes.replace(WalkNotes::default()).unwrap_or_default()
     }
 

@@ -32,7 +32,8 @@ type Pages<T> = BoxStream<'static, Result<Vec<T>, ContentError>>;
 impl Content {
     /// Keeps the blocks that this node has of a DAG until the guard is dropped, also from a
     /// collection that is running. Nothing is fetched.
-    pub(crate) async fn hold(&self, root: Cid) -> Result<HoldGuard, ContentError> {
+    #[doc(hidden)]
+    pub async fn hold(&self, root: Cid) -> Result<HoldGuard, ContentError> {
         let guard = self.repo.pins().under_way(&root);
         let _adding = match self.store_cached(root).await {
             // The operation can still read the blocks from the cache.
@@ -45,7 +46,8 @@ impl Content {
     }
 
     /// As [`Content::hold`], for several roots.
-    pub(crate) async fn hold_all(&self, roots: &[Cid]) -> Result<Vec<HoldGuard>, ContentError> {
+    #[doc(hidden)]
+    pub async fn hold_all(&self, roots: &[Cid]) -> Result<Vec<HoldGuard>, ContentError> {
         let mut guards = Vec::with_capacity(roots.len());
         for root in roots {
             guards.push(self.hold(*root).await?);
@@ -54,7 +56,8 @@ impl Content {
     }
 
     /// Fetches a whole DAG, makes it durable, and stores a hold on it for `owner`.
-    pub(crate) async fn keep(&self, owner: &Owner, root: Cid) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn keep(&self, owner: &Owner, root: Cid) -> Result<(), ContentError> {
         let _guards = self.guard_fetch(&root);
 
         self.fetch_counted(&root, &PinProgress::default()).await?;
@@ -79,7 +82,8 @@ impl Content {
 
     /// All holds. They come in the order in which a root is handed on, so that it is listed under
     /// one owner at least: from an operation to a stored hold, and from there to a pin.
-    pub(crate) fn hold_pages(&self) -> Pages<Hold> {
+    #[doc(hidden)]
+    pub fn hold_pages(&self) -> Pages<Hold> {
         let pins = self
             .pin_pages()
             .map_ok(|page| page.into_iter().map(Hold::from).collect());
@@ -130,7 +134,8 @@ impl Content {
 
     /// The complete DAGs that this node has promised to keep: users' pins, and a pin for each root
     /// of a lasting hold that has none.
-    pub(crate) fn kept_roots(&self) -> Pages<Pin> {
+    #[doc(hidden)]
+    pub fn kept_roots(&self) -> Pages<Pin> {
         let content = self.clone();
         let held = stream::try_unfold(
             (self.pages_without_pins(), CidSet::default()),
@@ -181,7 +186,8 @@ impl Content {
     }
 
     /// The holds whose root is `cid`.
-    pub(crate) async fn holds_on(&self, cid: Cid) -> Result<Vec<Hold>, ContentError> {
+    #[doc(hidden)]
+    pub async fn holds_on(&self, cid: Cid) -> Result<Vec<Hold>, ContentError> {
         let pins = self.pins_on(&cid)?.into_iter().map(Hold::from).collect();
         let add_matching = move |mut found: Vec<Hold>, page: Vec<Hold>| {
             found.extend(page.into_iter().filter(|hold| same_root(&hold.root, &cid)));
@@ -192,7 +198,8 @@ impl Content {
 
     /// The holds that link to `cid` below their root. It walks all held DAGs offline, and shared
     /// blocks once.
-    pub(crate) async fn holds_above(&self, cid: Cid) -> Result<Vec<Hold>, ContentError> {
+    #[doc(hidden)]
+    pub async fn holds_above(&self, cid: Cid) -> Result<Vec<Hold>, ContentError> {
         let source = &self.source(cid).offline();
         let inspect = move |block: Cid| async move {
             // Blocks are stored by hash, and `refs local` lists them all as raw.

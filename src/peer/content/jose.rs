@@ -10,7 +10,7 @@ pub(super) fn warn_if_jose(cid: &Cid) {
 
     if cid.codec() == DAG_JOSE.code() {
         WARNED.call_once(|| {
-            tracing::warn!(
+            warn!(
                 "a pin or an export includes dag-jose blocks, whose linked payloads are not \
                  fetched, copied or exported; also pin or export each, such as `{cid}/link`. This \
                  is logged once"

@@ -31,7 +31,7 @@ const GENERATION_LINKS: usize = 220_000;
 const MAX_DEPTH: usize = 32;
 
 /// Where the cluster keeps a block: in a part, or in a pin that is kept whole.
-pub(crate) struct Place {
+pub struct Place {
     pub root: Cid,
     pub peers: Vec<PeerId>,
     /// The declared size of a pin that is kept whole; `None` in a spread pin.
@@ -264,7 +264,8 @@ impl Content {
     }
 
     /// Where the cluster keeps a CID that this node has recently seen as a link.
-    pub(crate) async fn place_of(&self, cid: &Cid) -> Option<Place> {
+    #[doc(hidden)]
+    pub async fn place_of(&self, cid: &Cid) -> Option<Place> {
         self.lineage
             .origin_of(cid)?
             .place(self.placements()?)
@@ -273,7 +274,8 @@ impl Content {
     }
 
     /// Whether a root is spread, or is known to be in a spread pin.
-    pub(crate) async fn is_in_spread_pin(&self, root: Cid) -> bool {
+    #[doc(hidden)]
+    pub async fn is_in_spread_pin(&self, root: Cid) -> bool {
         let Some(placements) = self.placements() else {
             return false;
         };

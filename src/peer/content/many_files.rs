@@ -32,10 +32,8 @@ const MAX_PATH_BYTES: u64 = 4_096;
 impl Content {
     /// All entries below a directory except directories, in pages and named by path. The order
     /// depends on the CID only.
-    pub(crate) fn files_below(
-        &self,
-        root: Cid,
-    ) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
+    #[doc(hidden)]
+    pub fn files_below(&self, root: Cid) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
         let content = self.clone();
         channel_stream(2, move |sender| async move {
             let mut folders = vec![(String::new(), root)];
@@ -76,7 +74,8 @@ impl Content {
 
     /// The bytes of `files`, one after another. Missing blocks are searched at the providers of
     /// `root`.
-    pub(crate) fn cat_many(
+    #[doc(hidden)]
+    pub fn cat_many(
         &self,
         root: Cid,
         files: Vec<Cid>,

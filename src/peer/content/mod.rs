@@ -40,7 +40,8 @@ mod ignore_rules;
 mod jose;
 mod lineage;
 mod links;
-pub(crate) mod local;
+#[doc(hidden)]
+pub mod local;
 mod ls;
 mod many_files;
 pub mod mfs;
@@ -75,26 +76,13 @@ use std::{
 };
 
 pub use crate::exchange::ExchangeError;
-pub(crate) use add::CONCURRENT_PINS;
-pub(crate) use archived::{Incomplete, Lack, by_hash};
-pub(crate) use block_reader::BlockReader;
-pub(crate) use block_source::{Sender, channel_stream, stream_closed};
 pub use blocks::BlockFormat;
 pub use car::{CarImport, ExportOptions, ImportStats};
-pub(crate) use cid_set::CidSet;
-pub(crate) use copier::{Copier, CopyFailure};
 pub use dagnode::{DagStat, DagStats, Resolved};
-pub(crate) use entries::{Selection, TreeEntry};
 pub use error::ContentError;
-pub(crate) use estimate::Counted;
-pub(crate) use extract::{FileObserver, extract_tar_observed};
 pub use extract::{extract, extract_tar};
-#[cfg(not(fuzzing))]
-pub(crate) use extract::{set_attributes, timestamps};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
-pub(crate) use gc::{ClusterNeeds, PinnedBlocks, Unknown};
 pub use ignore_rules::IgnoreRules;
-pub(crate) use links::{LinkWalk, Repeats};
 pub use ls::{LsEntry, LsOptions};
 pub use open::ContentFile;
 pub use options::{
@@ -102,16 +90,29 @@ pub use options::{
     PinFilter, PinType, Stat, TreeEvent, Written,
 };
 pub use pins::PinProgress;
-pub(crate) use prefetch::PrefetchBudget;
-pub(crate) use purpose::Purpose;
 pub use refs::{Reference, RefsOptions};
 pub use stat::NodeStat;
 pub use tar::TarMetadata;
-pub(crate) use throttle::Throttle;
-#[cfg(not(fuzzing))]
-pub(crate) use tree::MAX_DEPTH;
 pub use tree::TreeAdder;
 pub use verify::{Repair, VerifyEvent};
+#[doc(hidden)]
+pub use {
+    add::CONCURRENT_PINS,
+    archived::{Incomplete, Lack, by_hash},
+    block_reader::BlockReader,
+    block_source::{Sender, channel_stream, stream_closed},
+    cid_set::CidSet,
+    copier::{Copier, CopyFailure},
+    entries::{Selection, TreeEntry},
+    estimate::Counted,
+    extract::{FileObserver, extract_tar_observed, set_attributes, timestamps},
+    gc::{ClusterNeeds, PinnedBlocks, Unknown},
+    links::{LinkWalk, Repeats},
+    prefetch::PrefetchBudget,
+    purpose::Purpose,
+    throttle::Throttle,
+    tree::MAX_DEPTH,
+};
 
 use crate::{
     base::{Cid, MAX_BLOCK_BYTES, MAX_MADE_BLOCK_BYTES},
@@ -172,7 +173,8 @@ impl Content {
     }
 
     /// The same content, which fetches blocks from others within this limit.
-    pub(crate) fn with_throttle(&self, throttle: Arc<Throttle>) -> Self {
+    #[doc(hidden)]
+    pub fn with_throttle(&self, throttle: Arc<Throttle>) -> Self {
         Content {
             throttle: Some(throttle),
             ..self.clone()
@@ -181,7 +183,8 @@ impl Content {
 
     /// The same content, whose fetches, and adds without a pin or a hold, leave the sync to the
     /// caller.
-    pub(crate) fn without_syncs(&self) -> Self {
+    #[doc(hidden)]
+    pub fn without_syncs(&self) -> Self {
         Content {
             syncs: false,
             ..self.clone()
@@ -197,7 +200,8 @@ impl Content {
     }
 
     /// The same content, which fetches from peers outside the cluster even on a private node.
-    pub(crate) fn with_outside(&self) -> Self {
+    #[doc(hidden)]
+    pub fn with_outside(&self) -> Self {
         Content {
             exchange: self.exchange.as_ref().map(Exchange::with_outside),
             ..self.clone()

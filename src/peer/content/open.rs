@@ -59,8 +59,8 @@ impl Content {
     /// Errors when the path does not exist or is a directory.
     ///
     /// ```
-    /// # use ipfs_kit::content::{AddOptions, Content};
-    /// # use ipfs_kit::store::{Repo, StoreOptions};
+    /// # use ipfs_kit_peer::content::{AddOptions, Content};
+    /// # use ipfs_kit_store::store::{Repo, StoreOptions};
     /// use std::io::SeekFrom;
     /// use tokio::io::{AsyncReadExt, AsyncSeekExt};
     ///

@@ -15,7 +15,8 @@ use crate::{
 
 impl Content {
     /// The children of a stored block. A block that cannot be decoded has none.
-    pub(crate) async fn stored_children(&self, cid: Cid) -> Result<Children, ContentError> {
+    #[doc(hidden)]
+    pub async fn stored_children(&self, cid: Cid) -> Result<Children, ContentError> {
         // The recorded links save reading a leaf, or downloading an archived block.
         let blocks = self.repo.blocks();
         if let Some(links) = blocks.links(&cid).await?
@@ -37,7 +38,8 @@ impl Content {
 
     /// The children of the blocks that peers send within `timeout`. The blocks are not stored, so
     /// this works on a full disk, and no limit on copying applies.
-    pub(crate) async fn fetch_children(&self, cids: &[Cid], timeout: Duration) -> Vec<Children> {
+    #[doc(hidden)]
+    pub async fn fetch_children(&self, cids: &[Cid], timeout: Duration) -> Vec<Children> {
         let (Some(exchange), Some(first)) = (&self.exchange, cids.first()) else {
             return vec![None; cids.len()];
         };

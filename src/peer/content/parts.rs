@@ -20,7 +20,8 @@ const MAX_SHARDS: usize = 64;
 impl Content {
     /// Cuts a node into parts, and stores their manifests as reclaimable blocks. Fetches only the
     /// node.
-    pub(crate) async fn cut(&self, node: Cid, part_bytes: u64) -> Result<Vec<Part>, ContentError> {
+    #[doc(hidden)]
+    pub async fn cut(&self, node: Cid, part_bytes: u64) -> Result<Vec<Part>, ContentError> {
         let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
         let parts = parts::cut(&node, &links, part_bytes);
 
@@ -37,7 +38,8 @@ impl Content {
 
     /// Builds the manifest of a part from its node, so that no copy depends on the member that has
     /// cut it.
-    pub(crate) async fn build_manifest(&self, node: Cid, part: Part) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn build_manifest(&self, node: Cid, part: Part) -> Result<(), ContentError> {
         let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
         self.store_manifests(Vec::from_iter(parts::manifest(&node, &links, &part)))
             .await
@@ -82,7 +84,8 @@ impl Content {
     /// The files and folders below `root` with data in a part. `route` has the parts from the root
     /// down to that one, and `holders` may have it. Where a block cannot be read, the folder above
     /// it is named.
-    pub(crate) async fn paths_in_part(
+    #[doc(hidden)]
+    pub async fn paths_in_part(
         &self,
         root: Cid,
         route: &[Part],

@@ -53,7 +53,8 @@ const HELD_HINT: &str =
 
 impl ContentError {
     /// Whether an unpin failed because the CID has no pin at all, rather than one of another kind.
-    pub(crate) fn is_unpinned(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_unpinned(&self) -> bool {
         let hints = [CLUSTER_COPY_HINT, UNKEPT_HINT, HELD_HINT];
         matches!(self, ContentError::NotPinned { hint, .. } if hints.contains(hint))
     }
@@ -386,7 +387,8 @@ impl Content {
     }
 
     /// As [`Content::holds`], but does not trust a pin: blocks may have been lost since.
-    pub(crate) async fn has_all_blocks(&self, cid: &Cid) -> Result<bool, ContentError> {
+    #[doc(hidden)]
+    pub async fn has_all_blocks(&self, cid: &Cid) -> Result<bool, ContentError> {
         Ok(self.count_if_complete(cid).await?.is_some())
     }
 

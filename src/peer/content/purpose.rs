@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// A user's request. Only garbage collection removes its blocks.
     User,
     /// Copies of cluster pins, and tasks. Fetched blocks can be reclaimed, and so can added ones
@@ -32,7 +32,8 @@ impl Purpose {
 }
 
 impl Content {
-    pub(crate) fn for_purpose(&self, purpose: Purpose) -> Self {
+    #[doc(hidden)]
+    pub fn for_purpose(&self, purpose: Purpose) -> Self {
         Content {
             purpose,
             ..self.clone()

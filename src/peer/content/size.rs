@@ -12,7 +12,8 @@ use crate::{base::Cid, dag};
 
 impl Content {
     /// The bytes of those blocks of a DAG that are stored.
-    pub(crate) async fn stored_bytes(&self, root: Cid) -> Result<u64, ContentError> {
+    #[doc(hidden)]
+    pub async fn stored_bytes(&self, root: Cid) -> Result<u64, ContentError> {
         let mut walk = self.stored_blocks(root);
         let mut bytes = 0;
         while let Some(block) = walk.next().await? {
@@ -22,7 +23,8 @@ impl Content {
     }
 
     /// As [`Content::fetch_counted`], but a member of a cluster stores nothing.
-    pub(crate) async fn read_counted(
+    #[doc(hidden)]
+    pub async fn read_counted(
         &self,
         root: Cid,
         progress: &PinProgress,
@@ -53,7 +55,8 @@ impl Content {
 
     /// As [`Content::fetch`], counting in `progress`. The caller keeps the blocks from garbage
     /// collection.
-    pub(crate) async fn fetch_counted(
+    #[doc(hidden)]
+    pub async fn fetch_counted(
         &self,
         root: &Cid,
         progress: &PinProgress,

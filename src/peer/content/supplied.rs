@@ -25,12 +25,14 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 impl Content {
     /// Whether all blocks of a DAG are stored. It trusts no pin, and protects them from a running
     /// collection.
-    pub(crate) async fn is_complete(&self, root: Cid) -> Result<bool, ContentError> {
+    #[doc(hidden)]
+    pub async fn is_complete(&self, root: Cid) -> Result<bool, ContentError> {
         Ok(Box::pin(self.are_complete(&[root])).await?[0])
     }
 
     /// As [`Content::is_complete`], for many DAGs.
-    pub(crate) async fn are_complete(&self, roots: &[Cid]) -> Result<Vec<bool>, ContentError> {
+    #[doc(hidden)]
+    pub async fn are_complete(&self, roots: &[Cid]) -> Result<Vec<bool>, ContentError> {
         let blocks = self.repo.blocks();
         let source = self.unlisted_source(Cid::default()).offline();
 
@@ -56,11 +58,8 @@ impl Content {
     }
 
     /// Fetches DAGs from the providers of `origin`, within [`FETCH_TIMEOUT`] for each block.
-    pub(crate) async fn fetch_below(
-        &self,
-        origin: Cid,
-        roots: Vec<Cid>,
-    ) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn fetch_below(&self, origin: Cid, roots: Vec<Cid>) -> Result<(), ContentError> {
         let source = &self.unlisted_source(origin);
         let fetch =
             |root: Cid| async move { fetch_all(source, root, None, &PinProgress::default()).await };
@@ -71,7 +70,8 @@ impl Content {
     }
 
     /// As [`Content::fetch_below`], for one block, which is reclaimed later.
-    pub(crate) async fn block_below(&self, origin: Cid, cid: Cid) -> Result<Bytes, ContentError> {
+    #[doc(hidden)]
+    pub async fn block_below(&self, origin: Cid, cid: Cid) -> Result<Bytes, ContentError> {
         let was_stored = self.repo.blocks().has(&cid).await?;
         let bytes = self.unlisted_source(origin).get(&cid).await?;
         if !was_stored {
@@ -81,7 +81,8 @@ impl Content {
     }
 
     /// The verified blocks of a CAR, in order and in batches.
-    pub(crate) fn supplied_blocks(
+    #[doc(hidden)]
+    pub fn supplied_blocks(
         &self,
         car: BoxStream<'static, io::Result<Bytes>>,
     ) -> BoxStream<'_, Result<Vec<LinkedBlock>, ContentError>> {
@@ -97,7 +98,8 @@ impl Content {
     }
 
     /// Ends as an add does: makes a complete DAG durable, pins or lists its root, and announces it.
-    pub(crate) async fn commit_supplied(
+    #[doc(hidden)]
+    pub async fn commit_supplied(
         &self,
         root: Cid,
         options: &AddOptions,

@@ -26,8 +26,8 @@ const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One limit for many fetches, which pass in the order of their requests.
 #[derive(Debug)]
-pub(crate) struct Throttle {
-    pub(crate) pace: Pace,
+pub struct Throttle {
+    pub pace: Pace,
     queue: Mutex<()>,
     /// The expected size of a block whose size is not declared, such as a root: a decaying maximum
     /// of the latest.
@@ -35,7 +35,7 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    pub(crate) fn unlimited() -> Self {
+    pub fn unlimited() -> Self {
         Throttle {
             pace: Pace::new(0),
             queue: Mutex::default(),

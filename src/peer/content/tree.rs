@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Maximum nesting of folders.
-pub(crate) const MAX_DEPTH: usize = 128;
+pub const MAX_DEPTH: usize = 128;
 /// Maximum open folders. Above it, all folders except the parents of the last item are built, and
 /// accept no more items.
 const MAX_OPEN_FOLDERS: usize = 65_536;

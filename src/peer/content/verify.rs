@@ -56,7 +56,8 @@ impl Content {
     }
 
     /// Like [`Content::verify`]; `drop_unhealed` removes the damaged blocks that are not healed.
-    pub(crate) fn verify_with(
+    #[doc(hidden)]
+    pub fn verify_with(
         &self,
         repair: Repair,
         drop_unhealed: bool,
@@ -107,11 +108,8 @@ impl Content {
     }
 
     /// Replaces a damaged block by a copy from the network, if one is found within `timeout`.
-    pub(crate) async fn heal(
-        &self,
-        damage: Damage,
-        timeout: Duration,
-    ) -> Result<Fault, ContentError> {
+    #[doc(hidden)]
+    pub async fn heal(&self, damage: Damage, timeout: Duration) -> Result<Fault, ContentError> {
         self.repair(damage, Repair::Heal(timeout), false).await
     }
 

@@ -6,11 +6,11 @@ use super::{
     server::{BitswapServer, ReplyJob, SizedEntry},
 };
 
-crate::base::renamed!(Entry => WantlistEntry);
-crate::base::renamed!(Incoming => IncomingMessage);
-crate::base::renamed!(Server => BitswapServer);
-crate::base::renamed!(Asked => SizedEntry);
-crate::base::renamed!(Job => ReplyJob);
+renamed!(Entry => WantlistEntry);
+renamed!(Incoming => IncomingMessage);
+renamed!(Server => BitswapServer);
+renamed!(Asked => SizedEntry);
+renamed!(Job => ReplyJob);
 
 impl BitswapClient {
     #[doc(hidden)]
@@ -20,5 +20,5 @@ impl BitswapClient {
     }
 }
 
-crate::base::renamed!(Client => BitswapClient);
-crate::base::renamed!(Limits => ClientLimits);
+renamed!(Client => BitswapClient);
+renamed!(Limits => ClientLimits);

@@ -56,7 +56,7 @@ pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbou
     }) = incoming.recv().await
     {
         let Some(permit) = inner.inbound_limits.enter(peer) else {
-            tracing::debug!(%peer, "rejected a bitswap stream: too many inbound streams");
+            debug!(%peer, "rejected a bitswap stream: too many inbound streams");
             continue;
         };
 
@@ -64,7 +64,7 @@ pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbou
         let inner = inner.clone();
         inner.tasks.clone().spawn("bitswap stream", async move {
             if let Err(error) = read(&inner, &permit, Version::of(protocol), stream).await {
-                tracing::debug!(%peer, %error, "failed to read a bitswap stream");
+                debug!(%peer, %error, "failed to read a bitswap stream");
             }
 
             // The peer's last wantlist may have been processed after the disconnect event.
@@ -311,7 +311,7 @@ fn reject_oversized(
 
         match verdict {
             Verdict::Wanted(cid) => {
-                tracing::info!(%peer, %cid, bytes, "a wanted block is too large to be accepted");
+                info!(%peer, %cid, bytes, "a wanted block is too large to be accepted");
                 let error = ExchangeError::TooLarge {
                     cid: Box::new(cid),
                     bytes: bytes as u64,
@@ -395,7 +395,7 @@ fn hash(blocks: Vec<RawBlock>) -> Vec<Hashed> {
 fn links(block: &Block) -> Option<Vec<Cid>> {
     dag::links(block.cid(), block.data())
         .inspect_err(|error| {
-            tracing::debug!(cid = %block.cid(), %error, "storing a malformed block as raw bytes");
+            debug!(cid = %block.cid(), %error, "storing a malformed block as raw bytes");
         })
         .ok()
 }
@@ -480,9 +480,9 @@ async fn store_and_deliver(
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.
         Err(error @ StoreError::Limit { .. }) => {
-            tracing::debug!(%error, "fetched blocks were not stored: storage is full")
+            debug!(%error, "fetched blocks were not stored: storage is full")
         }
-        Err(error) => tracing::error!(%error, "failed to store fetched blocks"),
+        Err(error) => error!(%error, "failed to store fetched blocks"),
     }
 
     let count = data.len();

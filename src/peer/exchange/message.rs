@@ -13,7 +13,7 @@ use crate::base::{Block, BlockError, Cid, CidError, Codec, Hash, MAX_BLOCK_BYTES
 /// The generated protobuf types.
 #[allow(missing_docs, clippy::all)]
 mod pb {
-    include!("../../proto/bitswap.rs");
+    include!("../proto/bitswap.rs");
 }
 
 /// Largest message read, in bytes. The specification's 4 MiB are too small for a block of

@@ -129,7 +129,7 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
                 }
             }
             Err(error) => {
-                tracing::warn!(%cid, %error, "failed to read a block for a peer");
+                warn!(%cid, %error, "failed to read a block for a peer");
                 if send_dont_have {
                     reply.presences.push((cid, false));
                 }
@@ -229,7 +229,7 @@ async fn write(
 
         let succeeded = result.is_ok();
         if let Err(error) = result {
-            tracing::debug!(%peer, %error, "failed to send a bitswap reply");
+            debug!(%peer, %error, "failed to send a bitswap reply");
             stream = None;
             // A peer sends its wantlist again only after it reconnects.
             if !inner.net.peers().is_connected(&peer) {

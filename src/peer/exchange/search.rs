@@ -117,7 +117,7 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
                     inner.with_client(|client, now| client.provider(session, peer, now));
                 }
                 Err(error) => {
-                    tracing::debug!(%peer, %error, "failed to connect to a provider");
+                    debug!(%peer, %error, "failed to connect to a provider");
                     inner.routing.note(peer, Observation::DialFailed);
                 }
             },

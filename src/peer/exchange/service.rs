@@ -102,7 +102,7 @@ impl Exchange {
     }
 
     /// As [`Exchange::start`], with sources beside Bitswap and with deny lists.
-    pub(crate) fn start_with(
+    pub fn start_with(
         net: Net,
         routing: Routing,
         http: HttpRouting,
@@ -157,7 +157,7 @@ impl Exchange {
     }
 
     /// The delegated routers and the gateways.
-    pub(crate) fn http(&self) -> &HttpRouting {
+    pub fn http(&self) -> &HttpRouting {
         &self.inner.http.routing
     }
 

@@ -71,7 +71,7 @@ async fn write(inner: Arc<Inner>, peer: PeerId, notify: Arc<Notify>) {
                 inner.with_client(|client, now| client.unsupported(&peer, now));
             }
             Err(error) => {
-                tracing::debug!(%peer, %error, "failed to send the wantlist");
+                debug!(%peer, %error, "failed to send the wantlist");
                 stream = None;
                 failures += 1;
                 if failures >= MAX_FAILURES || !inner.net.peers().is_connected(&peer) {

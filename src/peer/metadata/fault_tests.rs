@@ -85,7 +85,7 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
     for node in nodes[1..].iter().chain(&nodes[1..]) {
         node.agrees(&nodes[0]).await;
     }
-    tracing::info!(after = ?healed.elapsed(), "all nodes hold the same records");
+    info!(after = ?healed.elapsed(), "all nodes hold the same records");
 
     let totals = nodes[3].metadata.totals().await.unwrap();
     assert_eq!((totals.records, totals.removed), (5 * 99, 5));

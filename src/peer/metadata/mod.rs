@@ -13,7 +13,8 @@ mod error;
 mod fair_queue;
 #[cfg(test)]
 mod fault_tests;
-pub(crate) mod files;
+#[doc(hidden)]
+pub mod files;
 mod hints;
 mod index;
 #[doc(hidden)]
@@ -52,7 +53,8 @@ pub use error::MetadataError;
 pub use query::{Order, Query};
 pub use record::{Entry, Property, Record, Stamp};
 pub use store::{Found, Totals};
-pub(crate) use transfer::RecordPage;
+#[doc(hidden)]
+pub use transfer::RecordPage;
 
 use store::Store;
 
@@ -142,7 +144,8 @@ impl Metadata {
     }
 
     /// Whether metadata has ever been used in this repo. The check does not open the store.
-    pub(crate) fn exists(&self) -> bool {
+    #[doc(hidden)]
+    pub fn exists(&self) -> bool {
         self.inner.store.get().is_some()
             || self
                 .inner
@@ -243,7 +246,8 @@ impl Metadata {
     }
 
     /// Likely reasons why no record matches a query, a sentence each.
-    pub(crate) async fn hints(&self, query: Query) -> Result<Vec<String>, MetadataError> {
+    #[doc(hidden)]
+    pub async fn hints(&self, query: Query) -> Result<Vec<String>, MetadataError> {
         self.with(move |store| hints::for_empty_result(store, &query.condition))
             .await
     }

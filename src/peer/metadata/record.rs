@@ -77,7 +77,8 @@ impl Record {
 
     /// Checks the limits before the record is signed; author, CID and stamp may still make it too
     /// large.
-    pub(crate) fn check(&self) -> Result<(), MetadataError> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), MetadataError> {
         self.check_with(cbor::to_vec(self).len())
             .map_err(|reason| MetadataError::Invalid { reason })
     }

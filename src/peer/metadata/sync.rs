@@ -102,7 +102,7 @@ impl Space {
                 Ok(incoming) => break incoming,
                 Err(NetError::Stopped) => return,
                 // The task of an earlier membership may still hold the subscription.
-                Err(error) => tracing::debug!(%error, "failed to subscribe to the metadata topic"),
+                Err(error) => debug!(%error, "failed to subscribe to the metadata topic"),
             }
             retry.wait().await;
         };
@@ -146,11 +146,11 @@ impl Space {
                 | MetadataError::Protocol { .. }
                 | MetadataError::Invalid { .. }),
             ) => {
-                tracing::debug!(via = %message.via, %error, "rejected a metadata message");
+                debug!(via = %message.via, %error, "rejected a metadata message");
                 message.reject();
             }
             Err(error) => {
-                tracing::warn!(%error, "failed to store metadata from another member");
+                warn!(%error, "failed to store metadata from another member");
                 message.ignore();
             }
         }
@@ -175,7 +175,7 @@ impl Space {
                 .messages(|_| Ok(entries))
                 .await
                 .unwrap_or_else(|error| {
-                    tracing::warn!(%error, "failed to publish metadata");
+                    warn!(%error, "failed to publish metadata");
                     Vec::new()
                 });
 
@@ -188,7 +188,7 @@ impl Space {
                 {
                     Ok(()) | Err(NetError::NoPeers { .. }) => {}
                     Err(error) => {
-                        tracing::debug!(%error, "failed to publish metadata; it will be reconciled")
+                        debug!(%error, "failed to publish metadata; it will be reconciled")
                     }
                 }
             }
@@ -248,11 +248,11 @@ impl Space {
             match tokio::time::timeout(COMPARE_TIMEOUT, comparison).await {
                 Ok(Ok(0)) => {}
                 Ok(Ok(new)) => {
-                    tracing::debug!(%peer, new, "received missing metadata");
+                    debug!(%peer, new, "received missing metadata");
                     productive = Some(began.elapsed());
                 }
-                Ok(Err(error)) => tracing::debug!(%peer, %error, "failed to compare metadata"),
-                Err(_) => tracing::debug!(%peer, "comparing metadata timed out"),
+                Ok(Err(error)) => debug!(%peer, %error, "failed to compare metadata"),
+                Err(_) => debug!(%peer, "comparing metadata timed out"),
             }
         }
     }
@@ -291,7 +291,7 @@ impl Space {
                         let on_new = || self.received.notify_one();
                         let answering = self.replica.answer(peer, stream, on_new);
                         if let Ok(Err(error)) = tokio::time::timeout(COMPARE_TIMEOUT, answering).await {
-                            tracing::debug!(%peer, %error, "failed to compare metadata");
+                            debug!(%peer, %error, "failed to compare metadata");
                         }
                         drop(slot);
                     });

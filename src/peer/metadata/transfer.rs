@@ -22,7 +22,7 @@ const PAGE: usize = 512;
 
 /// One page of the records in an export.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct RecordPage {
+pub struct RecordPage {
     /// The entries, including removals, so that no old copy of a record returns.
     entries: Vec<Entry>,
     credentials: Vec<(PeerId, ByteBuf)>,
@@ -32,7 +32,7 @@ pub(crate) struct RecordPage {
 }
 
 impl RecordPage {
-    pub(crate) fn records(&self) -> u64 {
+    pub fn records(&self) -> u64 {
         self.entries
             .iter()
             .filter(|entry| entry.record.is_some())
@@ -43,7 +43,8 @@ impl RecordPage {
 impl Metadata {
     /// Exports the page after the key `after`, which is empty for the first page, and returns it
     /// with its last key. `certificate` is this node's cluster certificate, if it has one.
-    pub(crate) async fn export_page(
+    #[doc(hidden)]
+    pub async fn export_page(
         &self,
         after: Vec<u8>,
         certificate: Option<Vec<u8>>,
@@ -85,7 +86,8 @@ impl Metadata {
     }
 
     /// Verifies a page and stores its entries durably, unless this node has newer ones.
-    pub(crate) async fn import_page(&self, page: RecordPage) -> Result<(), MetadataError> {
+    #[doc(hidden)]
+    pub async fn import_page(&self, page: RecordPage) -> Result<(), MetadataError> {
         let key = self.inner.repo.keypair().clone();
         let RecordPage {
             entries,

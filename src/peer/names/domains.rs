@@ -138,7 +138,7 @@ impl Domains {
             Err(error) if error.kind() == Kind::NotFound => None,
             Err(error) => {
                 if matches!(reserved.get(&domain), Some(Some(_))) {
-                    tracing::warn!(
+                    warn!(
                         %error,
                         "DNS lookup failed for a gateway site; serving its last link for up to a day"
                     );

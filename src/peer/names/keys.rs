@@ -88,7 +88,7 @@ impl Keyring {
         for name in self.store.names()? {
             match self.store.get(&name) {
                 Ok(key) => keys.extend(key.map(|key| KeyInfo::of(&name, &key))),
-                Err(error) => tracing::warn!(name, %error, "failed to read a key"),
+                Err(error) => warn!(name, %error, "failed to read a key"),
             }
         }
         Ok(keys)

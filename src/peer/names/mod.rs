@@ -34,7 +34,7 @@ pub use options::{NameOptions, PublishOptions};
 pub use path::{ContentPath, Name, Root};
 pub use publish::Published;
 pub use routers::{Copies, RecordRouter};
-pub(crate) use transfer::ExportedName;
+pub use transfer::ExportedName;
 
 use self::{
     cache::Cache,

@@ -14,6 +14,7 @@ use super::Record;
 use crate::{
     base::{PeerId, time},
     net::Dht,
+    routing::http::Router,
 };
 
 /// The time limit of a lookup, and of storing a record.
@@ -27,6 +28,16 @@ pub trait RecordRouter: Send + Sync {
     fn get(&self, name: PeerId) -> BoxFuture<'_, Vec<Bytes>>;
     /// Stores a record; returns how many servers accepted it.
     fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize>;
+}
+
+impl RecordRouter for Router {
+    fn get(&self, name: PeerId) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(async move { Vec::from_iter(self.get_name(name).await) })
+    }
+
+    fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize> {
+        Box::pin(async move { usize::from(self.put_name(name, record).await) })
+    }
 }
 
 /// How many other servers accepted a record.

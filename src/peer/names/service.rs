@@ -121,7 +121,7 @@ impl Schedule {
 /// Republishes each name when it is due, until the network stops.
 pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>) {
     if let Err(error) = names.blocking(schedule_stored).await {
-        tracing::error!(%error, "failed to read the stored names; they will not be republished");
+        error!(%error, "failed to read the stored names; they will not be republished");
     }
 
     let schedule = &names.inner.schedule;
@@ -137,7 +137,7 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
             Some((name, result)) = pending.next() => {
                 running.retain(|other| *other != name);
                 if let Err(error) = result {
-                    tracing::warn!(name = %Name::Key(name), %error, "failed to republish a name");
+                    warn!(name = %Name::Key(name), %error, "failed to republish a name");
                 }
             }
             event = peers.recv() => match event {

@@ -80,7 +80,7 @@ impl Table {
 
         let row = Row::decode(&bytes);
         if row.is_none() {
-            tracing::warn!(%name, "the stored record of a name is damaged; publish the name again");
+            warn!(%name, "the stored record of a name is damaged; publish the name again");
         }
         Ok(row)
     }

@@ -9,14 +9,14 @@ use crate::base::PeerId;
 
 /// A row of the table of names.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ExportedName {
+pub struct ExportedName {
     name: PeerId,
     row: Bytes,
 }
 
 impl Names {
     /// All records that this node republishes.
-    pub(crate) async fn export(&self) -> Result<Vec<ExportedName>, NameError> {
+    pub async fn export(&self) -> Result<Vec<ExportedName>, NameError> {
         self.blocking(|inner| {
             let mut exported = Vec::new();
             for name in inner.table.names()? {
@@ -32,7 +32,7 @@ impl Names {
 
     /// Stores and republishes a record, unless this node has a newer one. Returns its name if the
     /// exported node renewed it with a key that this node lacks.
-    pub(crate) async fn import(&self, exported: ExportedName) -> Result<Option<Name>, NameError> {
+    pub async fn import(&self, exported: ExportedName) -> Result<Option<Name>, NameError> {
         let name = exported.name;
         let imported = Row::decode(&exported.row)
             .ok_or_else(|| NameError::invalid("an IPNS record is damaged"))?;

@@ -139,7 +139,7 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
                     self.send().await;
                 }
             } else if let Err(error) = self.sweep(end).await {
-                tracing::warn!(%error, "failed to list the blocks to announce");
+                warn!(%error, "failed to list the blocks to announce");
                 self.retry.wait().await;
             }
             ended |= self.position() >= end;
@@ -221,7 +221,7 @@ async fn save(soft: Arc<dyn Kv>, round: Round) {
     let mut batch = Batch::new();
     batch.put(TABLE, KEY, cbor::to_vec(&round));
     if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
-        tracing::debug!(%error, "failed to save the progress of announcing all blocks");
+        debug!(%error, "failed to save the progress of announcing all blocks");
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn save(soft: Arc<dyn Kv>, slice: Option<u8>) {
     }
 
     if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
-        tracing::debug!(%error, "failed to save the progress of announcing all roots");
+        debug!(%error, "failed to save the progress of announcing all roots");
     }
 }
 

@@ -162,7 +162,7 @@ impl Sweep {
     pub(super) async fn add(&mut self, cids: Vec<Cid>) -> bool {
         let added = self.call(move |order| order.push(&cids)).await;
         if let Err(error) = &added {
-            tracing::warn!(%error, "failed to write a temporary file; announcing will take longer");
+            warn!(%error, "failed to write a temporary file; announcing will take longer");
         }
         added.is_ok()
     }

@@ -87,7 +87,7 @@ pub(super) async fn publish(
     let stored = match publisher.publish(keys, queued).await {
         Ok(stored) => stored,
         Err(error) => {
-            tracing::debug!(%error, "failed to publish provider records");
+            debug!(%error, "failed to publish provider records");
             vec![0; cids.len()]
         }
     };
@@ -235,7 +235,7 @@ pub(super) async fn announcer(
             Some(swept) = OptionFuture::from(sweep.as_mut()) => {
                 sweep = None;
                 if let Err(error) = swept {
-                    tracing::warn!(%error, "failed to read the roots to announce");
+                    warn!(%error, "failed to read the roots to announce");
                 }
             }
             Some(cids) = failed.recv() => {

@@ -8,9 +8,9 @@ use super::{
 #[doc(hidden)]
 #[deprecated(note = "renamed to `CandidateFilter`")]
 pub type Merge<T> = CandidateFilter<T>;
-crate::base::renamed!(Queue => ProvideQueue);
-crate::base::renamed!(Standing => PeerStatus);
-crate::base::renamed!(Deed => Observation);
-crate::base::renamed!(Book => ReputationTable);
-crate::base::renamed!(Ledger => ReputationStore);
-crate::base::renamed!(Source => CandidateSource);
+renamed!(Queue => ProvideQueue);
+renamed!(Standing => PeerStatus);
+renamed!(Deed => Observation);
+renamed!(Book => ReputationTable);
+renamed!(Ledger => ReputationStore);
+renamed!(Source => CandidateSource);

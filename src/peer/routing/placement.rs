@@ -27,7 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(30);
 
 /// Routing's interface to the cluster.
-pub(crate) trait Locator: Send + Sync {
+pub trait Locator: Send + Sync {
     fn is_member(&self) -> bool;
 
     /// Asks the cluster where `cid` is placed; `None` if it does not answer.
@@ -37,7 +37,7 @@ pub(crate) trait Locator: Send + Sync {
 /// The location of a CID in the cluster. Empty unless the CID is the root of a pin, of a part or of
 /// a task's result.
 #[derive(Default)]
-pub(crate) struct Placement {
+pub struct Placement {
     /// The members that have the CID's block.
     pub peers: Vec<PeerId>,
     /// For a part: the pinned root above it.
@@ -47,7 +47,7 @@ pub(crate) struct Placement {
 
 /// One part of a pin that is spread over several members.
 #[derive(Clone)]
-pub(crate) struct PlacedPart {
+pub struct PlacedPart {
     pub root: Cid,
     /// The range of the spread node's links that this part covers.
     pub links: Range<u32>,

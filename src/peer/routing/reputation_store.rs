@@ -44,7 +44,7 @@ impl ReputationStore {
             let page = match soft.scan(TABLE, from, Bound::Unbounded, PAGE_SIZE) {
                 Ok(page) => page,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to read peer reputation; scores start at 0.5");
+                    warn!(%error, "failed to read peer reputation; scores start at 0.5");
                     break;
                 }
             };
@@ -83,7 +83,7 @@ impl ReputationStore {
 
                 let saver = store.clone();
                 if let Err(error) = crate::base::spawn_blocking(move || saver.save()).await {
-                    tracing::warn!(%error, "failed to save peer reputation");
+                    warn!(%error, "failed to save peer reputation");
                 }
                 if stop {
                     return;
@@ -95,7 +95,7 @@ impl ReputationStore {
     /// Saves the records that changed since the last call; blocks on the store.
     pub fn save(&self) {
         if let Err(error) = self.commit() {
-            tracing::warn!(
+            warn!(
                 %error,
                 "failed to save peer reputation; recent observations will be lost on restart"
             );

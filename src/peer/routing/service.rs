@@ -228,7 +228,7 @@ impl Routing {
     }
 
     /// Lets searches and readers ask a cluster, until the service stops.
-    pub(crate) fn set_locator(&self, locator: Arc<dyn Locator>) {
+    pub fn set_locator(&self, locator: Arc<dyn Locator>) {
         self.inner
             .placements
             .get_or_init(|| Placements::new(Arc::downgrade(&locator), self.inner.tasks.clone()));
@@ -337,7 +337,7 @@ impl Routing {
     }
 
     /// Writes bans and scores to disk now, without waiting for the periodic save.
-    pub(crate) async fn sync(&self) -> Result<(), crate::store::StoreError> {
+    pub async fn sync(&self) -> Result<(), crate::store::StoreError> {
         let reputation = self.inner.reputation.clone();
         // The task is cancelled only when the node stops, which saves them too.
         spawn_blocking(move || reputation.sync())
@@ -357,7 +357,7 @@ impl Routing {
     }
 
     /// Sets the directory for the temporary files of large sweeps, once.
-    pub(crate) fn set_scratch(&self, dir: std::path::PathBuf) {
+    pub fn set_scratch(&self, dir: std::path::PathBuf) {
         self.inner.announcements.scratch.get_or_init(|| dir);
     }
 
@@ -387,12 +387,12 @@ impl Routing {
     }
 
     /// Announces all roots again now.
-    pub(crate) fn reprovide(&self) {
+    pub fn reprovide(&self) {
         self.inner.roots.send_modify(|_| ());
     }
 
     /// Announces every block too: those stored, new ones, and all again every twelve hours.
-    pub(crate) fn provide_blocks(&self, blocks: Blocks, soft: Arc<dyn Kv>) {
+    pub fn provide_blocks(&self, blocks: Blocks, soft: Arc<dyn Kv>) {
         let dht = self.inner.net.dht().separate();
         let shared = self.inner.announcements.clone();
         let publish = move |keys| all_blocks::publish(dht.clone(), shared.clone(), keys);

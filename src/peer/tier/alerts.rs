@@ -10,7 +10,7 @@ pub(super) const UNREACHABLE: &str = "tier-unreachable";
 pub(super) const THROTTLED: &str = "tier-throttled";
 pub(super) const DENIED: &str = "tier-denied";
 const DAMAGED: &str = "tier-damaged";
-pub(crate) const ALERTS: [&str; 4] = [UNREACHABLE, THROTTLED, DENIED, DAMAGED];
+pub const ALERTS: [&str; 4] = [UNREACHABLE, THROTTLED, DENIED, DAMAGED];
 
 /// The advice in messages about a damaged pack.
 pub(super) const REPAIR: &str =
@@ -18,7 +18,7 @@ pub(super) const REPAIR: &str =
 
 /// A problem of a tier.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct TierAlert {
+pub struct TierAlert {
     /// `tier-unreachable`, `tier-throttled`, `tier-denied` or `tier-damaged`
     pub name: String,
     /// The tier's name

@@ -91,8 +91,7 @@ impl Bucket {
     /// own warning.
     pub fn log_if_versioned(&self) {
         if let Some(warning) = self.current_spec().versioning_warning() {
-            self.versioning_logged
-                .call_once(|| tracing::info!("{warning}"));
+            self.versioning_logged.call_once(|| info!("{warning}"));
         }
     }
 

@@ -28,7 +28,7 @@ const MAX_COMPARED_BYTES: u64 = 1 << 20;
 
 /// How thorough a check is.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Depth {
+pub enum Depth {
     /// A daemon's own check. It reads a damaged pack again only when its object has changed.
     Routine,
     /// A check on request, which also reads this percentage of the packs, chosen at random.
@@ -37,7 +37,7 @@ pub(crate) enum Depth {
 
 /// The result of a check.
 #[derive(Default)]
-pub(crate) struct Checked {
+pub struct Checked {
     pub packs: u64,
     pub read_packs: u64,
     pub read_bytes: u64,
@@ -51,7 +51,7 @@ pub(crate) struct Checked {
 
 /// A pack whose blocks count as absent.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct DamagedPack {
+pub struct DamagedPack {
     /// The tier's name
     pub tier: String,
     /// The URL of the pack's object

@@ -109,7 +109,7 @@ impl Tiers {
         let packs: HashSet<u64> = found.iter().map(|(id, _)| *id).collect();
         found.retain(|(id, damage)| damage.needs_reading || self.catalog.damage(*id).is_none());
         if let Err(error) = self.catalog.add_damage(found).await {
-            tracing::warn!(
+            warn!(
                 %error,
                 "failed to save which packs are damaged; a check has to find them again after a \
                  restart"

@@ -40,12 +40,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-pub(crate) use self::{
-    alerts::{ALERTS, TierAlert},
-    check::{Checked, DamagedPack, Depth},
-    options::{TierOptions, TierSpec, check_endpoint},
-    recovery::Adopted,
-};
+pub use self::alerts::{ALERTS, TierAlert};
+pub use self::check::{Checked, DamagedPack, Depth};
+pub use self::options::{TierOptions, TierSpec, check_endpoint};
+pub use self::recovery::Adopted;
 use self::{
     bucket::Bucket,
     catalog::Catalog,
@@ -68,7 +66,7 @@ const INLINE_HASH_BYTES: usize = 64 << 10;
 type Result<T, E = StoreError> = std::result::Result<T, E>;
 
 /// The tiers of a node.
-pub(crate) struct Tiers {
+pub struct Tiers {
     repo: Repo,
     /// The identity of the repo's folder, which differs in a copy of the repo.
     folder_id: Vec<u8>,
@@ -92,7 +90,7 @@ pub(crate) struct Tiers {
 
 /// A tier, and what this node has in it.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Tier {
+pub struct Tier {
     #[serde(flatten)]
     pub spec: TierSpec,
     /// This node's folder below the URL
@@ -257,7 +255,7 @@ impl Tiers {
 
         // A tier can be removed even if its server no longer exists.
         if let Err(error) = self.empty_folder(&bucket).await {
-            tracing::warn!(
+            warn!(
                 %error,
                 folder = bucket.url(),
                 "failed to empty the tier's folder; unused objects may be left"

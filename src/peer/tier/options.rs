@@ -24,7 +24,7 @@ const NONE: &str = "none";
 
 /// The settings that all tiers of a node share.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TierOptions {
+pub struct TierOptions {
     /// The folder and the size of the disk cache.
     pub disk_cache: Option<(PathBuf, u64)>,
     /// The node's memory budget, in bytes.
@@ -36,7 +36,7 @@ pub(crate) struct TierOptions {
 }
 
 impl TierOptions {
-    pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+    pub const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
     /// The size of a pack, which is built in memory, and of the buffer for downloads.
     pub(super) fn buffer_bytes(&self) -> u64 {
@@ -45,7 +45,7 @@ impl TierOptions {
     }
 
     /// Fits the repo's caches into the memory budget. Their default sizes fit the smallest budget.
-    pub(crate) fn limit_caches(&self, store: &mut StoreOptions) {
+    pub fn limit_caches(&self, store: &mut StoreOptions) {
         let Some(budget) = self.max_memory else {
             return;
         };
@@ -57,7 +57,7 @@ impl TierOptions {
 
 /// An S3 bucket.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct TierSpec {
+pub struct TierSpec {
     /// The tier's name
     pub name: String,
     /// `s3://BUCKET` or `s3://BUCKET/PREFIX`
@@ -96,7 +96,7 @@ impl TierSpec {
         self.region.as_deref().unwrap_or("us-east-1")
     }
 
-    pub(crate) fn versioning_warning(&self) -> Option<String> {
+    pub fn versioning_warning(&self) -> Option<String> {
         self.versioned.then(|| {
             format!(
                 "the bucket of the tier {} has versioning: deletions free no space without a \
@@ -108,7 +108,7 @@ impl TierSpec {
 
     /// Whether `stored` lacks an option of this request, as it does when an older daemon has
     /// answered.
-    pub(crate) fn has_options_missing_in(&self, stored: &TierSpec) -> bool {
+    pub fn has_options_missing_in(&self, stored: &TierSpec) -> bool {
         let options = [
             (&self.profile, &stored.profile),
             (&self.storage_class, &stored.storage_class),
@@ -255,7 +255,7 @@ pub(super) fn is_word(text: &str) -> bool {
 }
 
 /// Checks the URL of a server; the error follows its name in a sentence.
-pub(crate) fn check_endpoint(text: &str) -> Result<(), String> {
+pub fn check_endpoint(text: &str) -> Result<(), String> {
     let is_http = Url::parse(text).is_ok()
         && text
             .parse::<hyper::Uri>()

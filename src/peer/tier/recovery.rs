@@ -26,7 +26,7 @@ use crate::{
 
 /// The result of [`Tiers::adopt`].
 #[derive(Default)]
-pub(crate) struct Adopted {
+pub struct Adopted {
     pub folder: String,
     /// The blocks that this node lacked.
     pub added: Amount,

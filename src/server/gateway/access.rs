@@ -14,7 +14,7 @@ use crate::node::share;
 
 /// Checks that the headers of a request carry a token that may read; fails with a status and its
 /// reason.
-pub(crate) type TokenCheck =
+pub type TokenCheck =
     Arc<dyn Fn(HeaderMap) -> BoxFuture<'static, Result<(), (StatusCode, String)>> + Send + Sync>;
 
 const NO_CREDENTIALS: &str = "this gateway is private; open a link from `ipfs-kit share`, or send an \

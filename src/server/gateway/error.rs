@@ -16,7 +16,7 @@ use crate::{
 
 /// Why the gateway does not start.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StartError {
+pub enum StartError {
     #[error(
         "the gateway cannot listen on {address}: {source}; choose another address with \
          `--gateway 127.0.0.1:PORT` or `gateway.address`, or turn it off with `--gateway off`"
@@ -102,7 +102,7 @@ pub(super) enum GatewayError {
 impl GatewayError {
     /// Logs an error whose details the client must not see.
     fn internal(error: &dyn std::error::Error) -> Self {
-        tracing::warn!(%error, "the gateway failed to read content");
+        warn!(%error, "the gateway failed to read content");
         Self::Internal
     }
 

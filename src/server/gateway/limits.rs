@@ -217,7 +217,7 @@ impl HttpBody for LimitedBody {
             ));
         }
         if let Some(error) = self.failure.take() {
-            tracing::debug!(%error, "aborted a gateway response");
+            debug!(%error, "aborted a gateway response");
             return Poll::Ready(Some(Err(error)));
         }
 

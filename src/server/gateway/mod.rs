@@ -30,7 +30,7 @@ use std::{
 
 use tokio::net::TcpListener;
 
-pub(crate) use self::access::TokenCheck;
+pub use self::access::TokenCheck;
 use self::{error::StartError, service::Gateway};
 use crate::{
     config::gateway::GatewayOptions,
@@ -43,7 +43,7 @@ const URL_FILE: &str = "gateway";
 
 /// Serves until the node stops, and returns the URL. `None` when the gateway is off or cannot
 /// listen on its default host. `accept` runs the accept loop.
-pub(crate) async fn start(
+pub async fn start(
     node: &Node,
     options: GatewayOptions,
     check_token: TokenCheck,
@@ -77,13 +77,13 @@ pub(crate) async fn start(
     };
     let (listener, notice) = match bound.map_err(listen_error) {
         Err(error) if options.is_default_address => {
-            tracing::warn!("running without a gateway: {error}");
+            warn!("running without a gateway: {error}");
             return Ok(None);
         }
         bound => bound?,
     };
     if let Some(notice) = notice {
-        tracing::warn!("{notice}");
+        warn!("{notice}");
     }
 
     let url = local_url(listener.local_addr().map_err(listen_error)?, tls.is_some());

@@ -25,7 +25,7 @@ use crate::{
 
 /// Why the API cannot start.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ApiError {
+pub enum ApiError {
     #[error(transparent)]
     Tokens(#[from] TokenError),
     #[error("{0}; see the settings `api.certificate` and `api.certificate_key`")]
@@ -50,7 +50,7 @@ impl HasKind for ApiError {
 }
 
 /// The API of a daemon.
-pub(crate) struct Api {
+pub struct Api {
     node: Node,
     access: Arc<Access>,
     bound: SocketAddr,

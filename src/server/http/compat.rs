@@ -9,7 +9,7 @@ use super::{
     reply::{StreamType, json_lines, with_keep_alive},
 };
 
-crate::base::renamed!(Content => StreamType);
+renamed!(Content => StreamType);
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `with_keep_alive`")]

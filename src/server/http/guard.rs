@@ -17,13 +17,13 @@ pub async fn check(request: Request, next: Next) -> Response {
     let Err(why) = verdict(request.headers(), request.uri(), &Trust::default()) else {
         return next.run(request).await;
     };
-    tracing::warn!(why, path = request.uri().path(), "request refused");
+    warn!(why, path = request.uri().path(), "request refused");
     HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response()
 }
 
 /// The hosts and origins that are allowed besides loopback names and the API's own pages.
 #[derive(Default)]
-pub(crate) struct Trust<'a> {
+pub struct Trust<'a> {
     pub any_host: bool,
     pub origins: &'a [String],
 }
@@ -54,11 +54,7 @@ pub(super) fn refuse_browsers(headers: &HeaderMap) -> Result<(), &'static str> {
 }
 
 /// Checks a request's host and origin. The error is the reason for refusing it.
-pub(crate) fn verdict(
-    headers: &HeaderMap,
-    uri: &Uri,
-    trust: &Trust<'_>,
-) -> Result<(), &'static str> {
+pub fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Result<(), &'static str> {
     let host_header = headers
         .get(header::HOST)
         .map(|h| h.to_str().unwrap_or_default());

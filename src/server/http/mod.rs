@@ -6,7 +6,8 @@
 //! token of a request before its handler runs, bodies are streamed in both directions, and errors
 //! have a status and a message. Start reading at [`router`].
 
-pub(crate) mod access;
+#[doc(hidden)]
+pub mod access;
 mod api;
 pub mod client;
 mod compat;
@@ -15,9 +16,11 @@ pub mod error;
 #[doc(hidden)]
 pub mod guard;
 mod gzip;
-pub(crate) mod log;
+#[doc(hidden)]
+pub mod log;
 pub mod model;
-pub(crate) mod monitor;
+#[doc(hidden)]
+pub mod monitor;
 mod openapi;
 #[doc(hidden)]
 pub mod params;
@@ -26,10 +29,12 @@ mod pinning;
 pub mod reply;
 #[doc(hidden)]
 pub mod rest;
-pub(crate) mod route;
+#[doc(hidden)]
+pub mod route;
 #[doc(hidden)]
 pub mod rpc;
-pub(crate) mod serving;
+#[doc(hidden)]
+pub mod serving;
 mod socket;
 mod ui;
 mod unread;
@@ -44,11 +49,12 @@ use axum::{
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
-pub(crate) use access::{Caller, Scope};
-pub(crate) use api::Api;
+pub(crate) use access::Caller;
 pub use client::{Client, ClientError};
 pub use error::HttpError;
 pub(crate) use route::Route;
+#[doc(hidden)]
+pub use {access::Scope, api::Api};
 
 use crate::{base::Tasks, node::Node, web};
 
@@ -77,7 +83,8 @@ pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
 }
 
 /// A listener with the API's limits.
-pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Server {
+#[doc(hidden)]
+pub fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Server {
     // No stall timeout: the reader of `cat` may be a pager.
     web::Server::new(
         listener,
@@ -91,7 +98,8 @@ pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Ser
 }
 
 /// Adapts `router` to the web server. Pending requests fail shortly after `tasks` stop.
-pub(crate) fn handler(router: Router, tasks: &Tasks) -> web::Handler {
+#[doc(hidden)]
+pub fn handler(router: Router, tasks: &Tasks) -> web::Handler {
     let router: Router = router.with_state(());
     let group = tasks.clone();
     web::handler(move |mut request: Request, connection: web::Connection| {

@@ -35,7 +35,7 @@ pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivit
         let key: SwarmKey = text
             .parse()
             .map_err(|reason| ConfigError::File { file, reason })?;
-        tracing::info!(%key, "only nodes with the same swarm key can connect");
+        info!(%key, "only nodes with the same swarm key can connect");
         connectivity.swarm_key = Some(key);
     }
 
@@ -135,13 +135,9 @@ mod tests {
     fn the_files_of_the_repo_override_the_defaults_of_the_profile() {
         let folder = tempfile::tempdir().unwrap();
         let with = |profile| {
-            read(
-                folder.path(),
-                Connectivity {
-                    profile,
-                    ..Connectivity::default()
-                },
-            )
+            let mut connectivity = Connectivity::default();
+            connectivity.profile = profile;
+            read(folder.path(), connectivity)
         };
         assert!(with(Profile::Local).unwrap().bootstrap.is_empty());
         assert_eq!(

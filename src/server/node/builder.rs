@@ -124,37 +124,43 @@ impl NodeBuilder {
 
     /// Runs tasks by the handlers of the settings, and follows their changes. With them, an offline
     /// node runs jobs too.
-    pub(crate) fn task_programs(mut self, programs: Arc<Programs>) -> Self {
+    #[doc(hidden)]
+    pub fn task_programs(mut self, programs: Arc<Programs>) -> Self {
         self.handlers.set_programs(programs);
         self
     }
 
     /// Says where the settings came from, for the routes that read and change them.
-    pub(crate) fn settings_search(mut self, search: Search) -> Self {
+    #[doc(hidden)]
+    pub fn settings_search(mut self, search: Search) -> Self {
         self.settings_search = Some(search);
         self
     }
 
     /// Makes a node that is in no cluster private or public.
-    pub(crate) fn private(mut self, is_private: bool) -> Self {
+    #[doc(hidden)]
+    pub fn private(mut self, is_private: bool) -> Self {
         self.is_private = Some(is_private);
         self
     }
 
     /// Sets the node's zone, and how its pins are scrubbed.
-    pub(crate) fn pins(mut self, options: config::PinOptions) -> Self {
+    #[doc(hidden)]
+    pub fn pins(mut self, options: config::PinOptions) -> Self {
         self.pins = options;
         self
     }
 
     /// Sets the disk cache, the memory budget, and how S3 tiers are reached.
-    pub(crate) fn tiers(mut self, options: TierOptions) -> Self {
+    #[doc(hidden)]
+    pub fn tiers(mut self, options: TierOptions) -> Self {
         self.tiers = options;
         self
     }
 
     /// Sets how names are resolved.
-    pub(crate) fn names(mut self, options: NameOptions) -> Self {
+    #[doc(hidden)]
+    pub fn names(mut self, options: NameOptions) -> Self {
         self.names = options;
         self
     }
@@ -561,7 +567,7 @@ async fn listen(
         let mut options = options.clone();
         options.listen = config::default_listen(port);
         if !has_ipv6() {
-            tracing::debug!("this machine has no IPv6; the swarm listens on IPv4 only");
+            debug!("this machine has no IPv6; the swarm listens on IPv4 only");
             options
                 .listen
                 .retain(|address| !config::address::is_ipv6(address));

@@ -39,14 +39,14 @@ impl Adopter {
             let values = values.borrow_and_update().clone();
             match self.adopt(&values) {
                 Ok(()) => {
-                    tracing::info!(revision = values.revision, "applied the cluster's settings")
+                    info!(revision = values.revision, "applied the cluster's settings")
                 }
-                Err(error) => tracing::warn!(%error, "failed to apply the cluster's settings"),
+                Err(error) => warn!(%error, "failed to apply the cluster's settings"),
             }
 
             let pending = self.needing_restart(&values).join(", ");
             if !pending.is_empty() {
-                tracing::warn!("restart this daemon to apply the cluster's settings {pending}");
+                warn!("restart this daemon to apply the cluster's settings {pending}");
             }
         }
     }

@@ -40,7 +40,8 @@ impl Node {
     }
 
     /// The plugins, which the daemon sets once its API has an address.
-    pub(crate) fn plugins(&self) -> &OnceLock<Plugins> {
+    #[doc(hidden)]
+    pub fn plugins(&self) -> &OnceLock<Plugins> {
         &self.inner.extensions.plugins
     }
 }

@@ -9,16 +9,19 @@ mod builder;
 mod cluster_needs;
 mod cluster_settings;
 mod dht_store;
-pub(crate) mod diagnostics;
+#[doc(hidden)]
+pub mod diagnostics;
 mod error;
 mod extensions;
 mod job;
 mod metadata;
-pub(crate) mod ports;
+#[doc(hidden)]
+pub mod ports;
 mod reprovide;
 mod retrieval;
 pub(crate) mod share;
-pub(crate) mod state_transfer;
+#[doc(hidden)]
+pub mod state_transfer;
 mod storage_limit;
 mod subscriptions;
 mod tasks;
@@ -111,7 +114,8 @@ impl Node {
     }
 
     /// Notes for the operator about the configured task handlers.
-    pub(crate) async fn handler_notes(&self) -> Vec<crate::work::HandlerNote> {
+    #[doc(hidden)]
+    pub async fn handler_notes(&self) -> Vec<crate::work::HandlerNote> {
         let Some(crate::jobs::Jobs { runner, .. }) = &self.inner.jobs else {
             return Vec::new();
         };
@@ -218,9 +222,9 @@ impl Node {
             if !cluster.was_removed().await {
                 let requested = join.role.unwrap_or(token.role);
                 if requested == member.role {
-                    tracing::info!(role = %requested, "already a member of this cluster");
+                    info!(role = %requested, "already a member of this cluster");
                 } else {
-                    tracing::warn!(
+                    warn!(
                         "this node is already a {} and keeps that role; to change it, run \
                          `ipfs-kit cluster set-role {} {requested}` on a master",
                         member.role,
@@ -228,7 +232,7 @@ impl Node {
                     );
                 }
                 if let Err(error) = contacted {
-                    tracing::warn!(%error, "found no member of this cluster at the join addresses");
+                    warn!(%error, "found no member of this cluster at the join addresses");
                 }
                 return Ok(());
             }
@@ -242,12 +246,14 @@ impl Node {
     }
 
     /// The setting `storage.max`, which the cluster may change while the node runs.
-    pub(crate) fn storage_max(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn storage_max(&self) -> Option<u64> {
         self.inner.storage.borrow().max
     }
 
     /// Applies the storage limit of this node's current role.
-    pub(crate) fn apply_storage_limit(&self) -> Result<(), NodeError> {
+    #[doc(hidden)]
+    pub fn apply_storage_limit(&self) -> Result<(), NodeError> {
         let storage = self.inner.storage.borrow().clone();
         storage_limit::apply(&storage, &self.inner.repo)
     }
@@ -270,10 +276,10 @@ impl Node {
         match tokio::time::timeout(FLUSH_TIMEOUT, files.settle()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "failed to flush the files tree; unflushed changes are lost")
+                warn!(%error, "failed to flush the files tree; unflushed changes are lost")
             }
             Err(_) => {
-                tracing::warn!("timed out flushing the files tree; unflushed changes are lost")
+                warn!("timed out flushing the files tree; unflushed changes are lost")
             }
         }
 
@@ -281,13 +287,13 @@ impl Node {
         if pins.has_unsaved_lists()
             && let Err(error) = pins.save_lists().await
         {
-            tracing::warn!(%error, "failed to save the list of recently added roots");
+            warn!(%error, "failed to save the list of recently added roots");
         }
 
         let services_ms = began.elapsed().as_millis() as u64;
         self.inner.repo.close().await;
         let whole_ms = began.elapsed().as_millis() as u64;
-        tracing::info!(ended, services_ms, whole_ms, "stopped");
+        info!(ended, services_ms, whole_ms, "stopped");
         ended
     }
 }

@@ -23,7 +23,7 @@ const SPARE_PORTS: u16 = 4_500;
 const SPARE_ATTEMPTS: u16 = 8;
 
 /// The choice of one listener's port.
-pub(crate) struct PortChoice {
+pub struct PortChoice {
     /// The setting that would fix the address.
     setting: &'static str,
     default: u16,
@@ -121,7 +121,7 @@ impl PortChoice {
         self.recorded.insert(self.setting.into(), port);
         let text = serde_json::json!(self.recorded).to_string();
         if let Err(error) = write_atomic(&self.file, text.as_bytes()) {
-            tracing::warn!(%error, "failed to write {FILE}; the next start may use other ports");
+            warn!(%error, "failed to write {FILE}; the next start may use other ports");
         }
     }
 }

@@ -42,7 +42,7 @@ async fn with_links_of_manifests(repo: &Repo, roots: Vec<Cid>) -> Vec<Cid> {
 
 fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {
     let pins = repo.pins();
-    let failed = |error| tracing::warn!(%error, "failed to read the roots to reprovide");
+    let failed = |error| warn!(%error, "failed to read the roots to reprovide");
 
     let is_pin = after.is_none_or(|cid| matches!(pins.get(&cid), Ok(Some(_))));
     if is_pin {

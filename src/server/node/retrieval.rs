@@ -1,19 +1,18 @@
 //! Sets up the deny lists and the HTTP services of a node, and lets routing ask the cluster.
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::{Node, NodeError, Online, bootstrap};
 use crate::{
-    base::{Cid, PeerId, Tasks},
+    base::{Cid, Tasks},
     cluster::Cluster,
     config::{Config, ConfigError, Retrieval},
     deny::{DenyList, Unreadable},
-    names::{Names, RecordRouter},
+    names::Names,
     net::{Connectivity, Net},
     routing::{
         Routing,
-        http::{HttpRouting, Router},
+        http::HttpRouting,
         placement::{Locator, PlacedPart, Placement},
     },
     store::Repo,
@@ -70,16 +69,6 @@ pub(super) fn add_routers(names: &Names, online: Option<&Online>) {
         .flat_map(|online| online.exchange.http().routers());
     for router in routers.filter(|router| router.is_general()) {
         names.add_router(router.clone());
-    }
-}
-
-impl RecordRouter for Router {
-    fn get(&self, name: PeerId) -> BoxFuture<'_, Vec<Bytes>> {
-        Box::pin(async move { Vec::from_iter(self.get_name(name).await) })
-    }
-
-    fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize> {
-        Box::pin(async move { usize::from(self.put_name(name, record).await) })
     }
 }
 

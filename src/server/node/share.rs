@@ -40,7 +40,8 @@ fn signed_bytes(root: &Cid, expires_ms: u64) -> Vec<u8> {
 
 impl Node {
     /// Whether this node keeps its content from outsiders.
-    pub(crate) fn is_private(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_private(&self) -> bool {
         match self.online() {
             Ok(online) => online.net.filter().is_private(),
             Err(_) => Cluster::privacy_on_disk(self.repo().dir()) == Privacy::Private,

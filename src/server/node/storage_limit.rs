@@ -126,7 +126,7 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
                     let repo = content.repo().clone();
                     let applying = crate::base::spawn_blocking(move || apply(&storage, &repo));
                     if let Ok(Err(error)) = applying.await {
-                        tracing::warn!(%error, "failed to update the storage limit");
+                        warn!(%error, "failed to update the storage limit");
                     }
                     continue;
                 }
@@ -149,13 +149,13 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
                 continue;
             }
 
-            tracing::info!(used, watermark, "collecting garbage");
+            info!(used, watermark, "collecting garbage");
             if let Err(error) = content
                 .collect()
                 .try_for_each(|_| std::future::ready(Ok(())))
                 .await
             {
-                tracing::warn!(%error, "garbage collection failed");
+                warn!(%error, "garbage collection failed");
             }
             trigger.last = Some((blocks.stat().disk_bytes, time::now()));
         }

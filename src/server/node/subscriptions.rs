@@ -33,7 +33,8 @@ impl Node {
             })
     }
 
-    pub(crate) fn events(&self) -> Result<&Events, NodeError> {
+    #[doc(hidden)]
+    pub fn events(&self) -> Result<&Events, NodeError> {
         Ok(&self.subscriptions()?.events)
     }
 

@@ -6,7 +6,7 @@ use super::{Config, Settings, value::Value};
 
 /// The API's TLS, Unix socket and access rules.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AccessOptions {
+pub struct AccessOptions {
     /// Whether every TCP caller needs a token.
     pub requires_token: bool,
     pub first_token_file: Option<PathBuf>,
@@ -22,7 +22,8 @@ pub(crate) struct AccessOptions {
 }
 
 impl Settings {
-    pub(crate) fn access(&self, config: &Config) -> AccessOptions {
+    #[doc(hidden)]
+    pub fn access(&self, config: &Config) -> AccessOptions {
         let path = |name| self.path(name, config);
         let limit = |name| self.get(name).number().filter(|limit| *limit > 0);
         let origins = self.list("api.cors_origins");

@@ -52,7 +52,7 @@ pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
 }
 
 /// The address of a member to join: as [`peer`], or a host alone for the default port.
-pub(crate) fn member(text: &str) -> Result<Multiaddr, ConfigError> {
+pub fn member(text: &str) -> Result<Multiaddr, ConfigError> {
     let is_ip = text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_name = text.contains(|c: char| c.is_ascii_alphabetic())
         && text
@@ -68,7 +68,7 @@ pub(crate) fn member(text: &str) -> Result<Multiaddr, ConfigError> {
 }
 
 /// A multiaddress that ends in `/p2p/PEER`.
-pub(crate) fn with_peer(text: &str) -> Result<Multiaddr, ConfigError> {
+pub fn with_peer(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
     if !matches!(address.iter().last(), Some(Protocol::P2p(_))) {
         return Err(ConfigError::Setting {
@@ -165,14 +165,14 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
 
 /// Where a client finds an API.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ApiTarget {
+pub enum ApiTarget {
     Tcp { host: String, port: u16, tls: bool },
     Unix(PathBuf),
 }
 
 /// As [`api`], and `https://HOST[:PORT]`, a multiaddress that ends in `/tls/http`, `unix:PATH` or
 /// `/unix/PATH`.
-pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
+pub fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
     let text = text.trim();
     let as_multiaddr = text
         .strip_prefix("/unix")
@@ -214,7 +214,7 @@ pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
 }
 
 /// The API's listen address.
-pub(crate) fn api_listen(text: &str) -> Result<SocketAddr, ConfigError> {
+pub fn api_listen(text: &str) -> Result<SocketAddr, ConfigError> {
     let (host, port) = api(text)?;
     let mut resolved = (host.as_str(), port)
         .to_socket_addrs()

@@ -14,7 +14,7 @@ use super::{
 use crate::store::owner::repo_owner;
 
 /// A settings file after a change.
-pub(crate) struct ChangedFile {
+pub struct ChangedFile {
     pub path: PathBuf,
     pub text: String,
     /// Tells the user that the file is a new copy, or is shared.
@@ -23,7 +23,8 @@ pub(crate) struct ChangedFile {
 
 impl Search {
     /// Rewrites the settings file with `edit`. Blocks on file I/O.
-    pub(crate) fn change(
+    #[doc(hidden)]
+    pub fn change(
         &self,
         edit: impl FnOnce(&Path, &str) -> Result<String, ConfigError>,
     ) -> Result<ChangedFile, ConfigError> {
@@ -121,7 +122,7 @@ fn keep_access(new: &File, old: &Metadata) -> io::Result<()> {
 }
 
 /// Lets the daemon read a file that root creates in its repo or in the system-wide folder.
-pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
+pub fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
     if new.metadata()?.uid() != 0 {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use super::{Config, ConfigError, Settings, address, keys, origin::Origin, value:
 
 /// Where the gateway listens and what it serves.
 #[derive(Clone, Debug)]
-pub(crate) struct GatewayOptions {
+pub struct GatewayOptions {
     /// The listen address; `None` disables the gateway.
     pub address: Option<SocketAddr>,
     /// Whether the address is the default, which another daemon may have taken.
@@ -30,7 +30,7 @@ pub(crate) struct GatewayOptions {
 
 /// The content that a gateway serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Serve {
+pub enum Serve {
     /// Any content, fetched from the network if necessary.
     All,
     /// Only blocks that this node stores.
@@ -41,7 +41,7 @@ pub(crate) enum Serve {
 
 /// The kind of gateway at a host name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HostKind {
+pub enum HostKind {
     Path,
     Subdomain,
     DnsLink,
@@ -49,7 +49,7 @@ pub(crate) enum HostKind {
 
 /// The host names that a gateway answers to, beside those of loopback.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hosts {
+pub struct Hosts {
     /// Lower-case names without a port.
     pub known: Vec<(String, HostKind)>,
     /// Whether other names are served too.
@@ -58,7 +58,7 @@ pub(crate) struct Hosts {
 
 impl Hosts {
     /// Reads the items of `gateway.hosts`.
-    pub(crate) fn parse(items: &[impl AsRef<str>]) -> Result<Self, String> {
+    pub fn parse(items: &[impl AsRef<str>]) -> Result<Self, String> {
         let mut hosts = Hosts::default();
         for item in items {
             let item = item.as_ref().to_ascii_lowercase();
@@ -108,7 +108,8 @@ fn listen_address(text: &str) -> Result<Option<SocketAddr>, ConfigError> {
 
 impl Settings {
     /// The options of the gateway; `flag` replaces `gateway.address`.
-    pub(crate) fn gateway(
+    #[doc(hidden)]
+    pub fn gateway(
         &self,
         config: &Config,
         flag: Option<&str>,

@@ -264,7 +264,7 @@ fn peer_addresses(peer: &Json) -> Option<String> {
 }
 
 /// The settings as Kubo's configuration.
-pub(crate) fn document(value_of: impl Fn(&Key) -> Value) -> Json {
+pub fn document(value_of: impl Fn(&Key) -> Value) -> Json {
     let mut document = json!({});
     for (name, ours, form) in MAPPED {
         let key = setting(ours);
@@ -277,7 +277,7 @@ pub(crate) fn document(value_of: impl Fn(&Key) -> Value) -> Json {
 }
 
 /// A key or a section of a [`document`].
-pub(crate) fn get<'a>(document: &'a Json, name: &str) -> Result<&'a Json, ConfigError> {
+pub fn get<'a>(document: &'a Json, name: &str) -> Result<&'a Json, ConfigError> {
     let step = |section: &'a Json, part| {
         let (_, value) = section
             .as_object()?
@@ -292,7 +292,7 @@ pub(crate) fn get<'a>(document: &'a Json, name: &str) -> Result<&'a Json, Config
 
 /// The changes to our settings that correspond to a new value of a Kubo key.
 #[derive(Default)]
-pub(crate) struct Change {
+pub struct Change {
     /// Settings with their new values; an empty one restores the default.
     pub settings: Vec<(&'static Key, String)>,
     /// A sentence for each key that has no effect.
@@ -438,7 +438,7 @@ mod tests {
 
     #[test]
     fn the_reference_lists_every_key() {
-        let page = include_str!("../../docs/reference/kubo-compat.md");
+        let page = include_str!("../../../docs/reference/kubo-compat.md");
         assert!(
             MAPPED
                 .iter()

@@ -26,7 +26,7 @@ const FILE: &str = "launch.json";
 /// The sources of a daemon's settings. All paths are absolute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Launch {
+pub struct Launch {
     /// The repo's path. It distinguishes the repo from a copy, whose commands must not change the
     /// original's settings.
     repo: PathBuf,

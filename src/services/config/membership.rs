@@ -112,7 +112,8 @@ impl Settings {
     }
 
     /// Gives the defaults of the role to the settings that this node does not set itself.
-    pub(crate) fn apply_preset(&mut self) -> Result<(), ConfigError> {
+    #[doc(hidden)]
+    pub fn apply_preset(&mut self) -> Result<(), ConfigError> {
         let Some(preset) = self.preset() else {
             return Ok(());
         };
@@ -137,7 +138,8 @@ impl Settings {
     }
 
     /// The description of itself that this node reports to its cluster.
-    pub(crate) fn facts(&self, config: &Config) -> Facts {
+    #[doc(hidden)]
+    pub fn facts(&self, config: &Config) -> Facts {
         Facts {
             name: self.text("node.name").unwrap_or_else(host_name),
             labels: self.list("tasks.labels"),
@@ -149,7 +151,8 @@ impl Settings {
     }
 
     /// This node's own `cluster.private`, if it is set.
-    pub(crate) fn is_private(&self) -> Option<bool> {
+    #[doc(hidden)]
+    pub fn is_private(&self) -> Option<bool> {
         if let Value::Flag(is_private) = self.get("cluster.private") {
             Some(is_private)
         } else {
@@ -158,7 +161,8 @@ impl Settings {
     }
 
     /// The thresholds of the role `auto`; `None` for any other role.
-    pub(crate) fn auto_role(&self) -> Option<AutoRole> {
+    #[doc(hidden)]
+    pub fn auto_role(&self) -> Option<AutoRole> {
         let number = |name| self.get(name).number().unwrap_or(0);
         (self.preset() == Some(RoleChoice::Auto)).then(|| AutoRole {
             memory: number("node.auto_memory"),
@@ -169,7 +173,8 @@ impl Settings {
 
     /// The options for founding or joining a cluster without a token; `None` for a node that
     /// neither has a secret nor founds alone.
-    pub(crate) fn founding(&self, config: &Config) -> Result<Option<FoundingOptions>, ConfigError> {
+    #[doc(hidden)]
+    pub fn founding(&self, config: &Config) -> Result<Option<FoundingOptions>, ConfigError> {
         let secret_file = self.path("cluster.secret_file", config);
         let role = config.role;
         let join = config.join_addresses.clone();

@@ -17,11 +17,14 @@ pub mod error;
 mod file;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
-pub(crate) mod gateway;
+#[doc(hidden)]
+pub mod gateway;
 mod handler_tables;
 pub mod keys;
-pub(crate) mod kubo;
-pub(crate) mod launch;
+#[doc(hidden)]
+pub mod kubo;
+#[doc(hidden)]
+pub mod launch;
 mod membership;
 mod names;
 mod origin;
@@ -30,7 +33,8 @@ mod plugins;
 #[doc(hidden)]
 pub mod repo;
 mod retrieval;
-pub(crate) mod service;
+#[doc(hidden)]
+pub mod service;
 mod serving;
 pub mod settings;
 mod sharing;
@@ -38,7 +42,8 @@ mod task_programs;
 mod tiers;
 mod tree;
 pub mod value;
-pub(crate) mod variables;
+#[doc(hidden)]
+pub mod variables;
 
 use std::{
     ffi::OsString,
@@ -47,18 +52,21 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use access::AccessOptions;
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
-pub(crate) use file::share_with_daemon;
 pub(crate) use handler_tables::HandlerTable;
-pub(crate) use membership::RoleChoice;
-pub(crate) use pins::PinOptions;
-pub(crate) use plugins::PluginSpec;
 pub use retrieval::Retrieval;
-pub(crate) use serving::{DEFAULT_HEARTBEAT, Rotation, ServingOptions};
 pub use settings::Settings;
 pub use task_programs::TaskPrograms;
+#[doc(hidden)]
+pub use {
+    access::AccessOptions,
+    file::share_with_daemon,
+    membership::RoleChoice,
+    pins::PinOptions,
+    plugins::PluginSpec,
+    serving::{DEFAULT_HEARTBEAT, Rotation, ServingOptions},
+};
 
 use crate::{
     base::{Multiaddr, Role},
@@ -244,7 +252,8 @@ impl Config {
 }
 
 /// The swarm addresses of a node without `swarm.listen`, at `port`.
-pub(crate) fn default_listen(port: u16) -> Vec<Multiaddr> {
+#[doc(hidden)]
+pub fn default_listen(port: u16) -> Vec<Multiaddr> {
     let transports = |host: &str| {
         [
             format!("{host}/tcp/{port}"),

@@ -26,7 +26,8 @@ pub(super) fn dns_servers(value: &Value) -> Result<Vec<SocketAddr>, String> {
 
 impl Settings {
     /// How the node resolves names.
-    pub(crate) fn names(&self) -> Result<NameOptions, ConfigError> {
+    #[doc(hidden)]
+    pub fn names(&self) -> Result<NameOptions, ConfigError> {
         let fixed = NameOptions::parse_map(&std::env::var(MAP_VARIABLE).unwrap_or_default());
         Ok(NameOptions {
             dns_servers: dns_servers(&self.get("names.dns_servers"))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Settings;
 
 #[derive(Clone, Debug)]
-pub(crate) struct PinOptions {
+pub struct PinOptions {
     pub zone: Option<String>,
     /// Bytes a second; 0 turns the scrub off.
     pub scrub_rate: u64,
@@ -26,7 +26,8 @@ impl Default for PinOptions {
 }
 
 impl Settings {
-    pub(crate) fn pins(&self) -> PinOptions {
+    #[doc(hidden)]
+    pub fn pins(&self) -> PinOptions {
         let number = |name| self.get(name).number().unwrap_or_default();
         PinOptions {
             zone: self.text("node.zone"),

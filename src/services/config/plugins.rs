@@ -24,7 +24,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
     deny_unknown_fields,
     expecting = "a map with 'name', and 'path' or 'command'"
 )]
-pub(crate) struct PluginSpec {
+pub struct PluginSpec {
     pub name: String,
     /// A Python module or file that defines a class called `name`.
     path: Option<String>,

@@ -33,7 +33,7 @@ pub fn api_file(repo: &Path) -> PathBuf {
 }
 
 /// The API's Unix socket, or a link to it.
-pub(crate) fn api_socket(repo: &Path) -> PathBuf {
+pub fn api_socket(repo: &Path) -> PathBuf {
     repo.join("api.sock")
 }
 

@@ -90,10 +90,8 @@ pub(super) fn gateways(urls: &[String]) -> Result<Vec<Endpoint>, String> {
 }
 
 impl Retrieval {
-    pub(crate) fn http_options(
-        &self,
-        connectivity: &Connectivity,
-    ) -> Result<HttpOptions, ConfigError> {
+    #[doc(hidden)]
+    pub fn http_options(&self, connectivity: &Connectivity) -> Result<HttpOptions, ConfigError> {
         let is_public = connectivity.profile.is_public() && connectivity.swarm_key.is_none();
         let invalid = |key: &str, reason| ConfigError::Setting {
             reason: format!("retrieval.{key} {reason}"),
@@ -111,7 +109,8 @@ impl Retrieval {
 
 impl Settings {
     /// The settings `retrieval.*`, with the folders that IPIP-383 names for deny lists.
-    pub(crate) fn retrieval(&self) -> Retrieval {
+    #[doc(hidden)]
+    pub fn retrieval(&self) -> Retrieval {
         let folder = |variable| {
             env::var_os(variable)
                 .map(PathBuf::from)
@@ -152,13 +151,11 @@ mod tests {
                 ..Default::default()
             };
 
-            let options = retrieval
-                .http_options(&Connectivity {
-                    profile,
-                    swarm_key,
-                    ..Default::default()
-                })
-                .unwrap();
+            let mut connectivity = Connectivity::default();
+            connectivity.profile = profile;
+            connectivity.swarm_key = swarm_key;
+
+            let options = retrieval.http_options(&connectivity).unwrap();
 
             assert_eq!(
                 (options.routers.len(), options.gateways.len()),

@@ -5,11 +5,11 @@ use std::{net::SocketAddr, time::Duration};
 use super::{ConfigError, Settings, address, keys, settings, value};
 
 /// The default of `api.heartbeat_interval`.
-pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
+pub const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// The settings of the API's acceptors.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ServingOptions {
+pub struct ServingOptions {
     /// The number of acceptors; 0 means one per core.
     pub workers: usize,
     pub heartbeat_interval: Duration,
@@ -22,7 +22,7 @@ pub(crate) struct ServingOptions {
 
 /// When the log file is rotated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rotation {
+pub struct Rotation {
     /// The size at which the file is rotated; 0 disables rotation.
     pub max_bytes: u64,
     /// The number of rotated files to keep.
@@ -30,7 +30,8 @@ pub(crate) struct Rotation {
 }
 
 impl Settings {
-    pub(crate) fn serving(&self) -> ServingOptions {
+    #[doc(hidden)]
+    pub fn serving(&self) -> ServingOptions {
         let duration = |name| self.get(name).number().map(Duration::from_millis);
         ServingOptions {
             workers: self.get("api.workers").number().unwrap_or_default() as usize,
@@ -42,7 +43,8 @@ impl Settings {
         }
     }
 
-    pub(crate) fn rotation(&self) -> Rotation {
+    #[doc(hidden)]
+    pub fn rotation(&self) -> Rotation {
         let number = |name| self.get(name).number().unwrap_or_default();
         Rotation {
             max_bytes: number("logging.max_size"),
@@ -51,7 +53,8 @@ impl Settings {
     }
 
     /// Overrides a setting with the text of a flag, which is validated like a value in a file.
-    pub(crate) fn read_flag(
+    #[doc(hidden)]
+    pub fn read_flag(
         &mut self,
         name: &'static str,
         flag: &'static str,

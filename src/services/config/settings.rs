@@ -71,7 +71,8 @@ impl Search {
     }
 
     /// The first candidate that exists.
-    pub(crate) fn first_existing(&self) -> Option<PathBuf> {
+    #[doc(hidden)]
+    pub fn first_existing(&self) -> Option<PathBuf> {
         self.candidates().into_iter().find(|path| path.exists())
     }
 
@@ -173,7 +174,8 @@ pub struct Settings {
     pub unknown: Vec<ConfigError>,
     /// Files and plugins that were skipped, with the reasons.
     pub without_effect: Vec<ConfigError>,
-    pub(crate) plugins: Vec<PluginSpec>,
+    #[doc(hidden)]
+    pub plugins: Vec<PluginSpec>,
     /// The settings that some source has set, each at most once.
     pub(super) assignments: Vec<Assignment>,
 }
@@ -386,7 +388,8 @@ impl Settings {
 
     /// The value of the setting `name`, which is in [`KEYS`]: the one that was given, or its
     /// default.
-    pub(crate) fn get(&self, name: &str) -> Value {
+    #[doc(hidden)]
+    pub fn get(&self, name: &str) -> Value {
         let wanted = keys::position(name).expect("the code reads only settings of the table");
         match self.assignment(wanted) {
             Some(assignment) => assignment.value.clone(),
@@ -395,7 +398,8 @@ impl Settings {
     }
 
     /// Whether any source sets the setting `name`.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_set(&self, name: &str) -> bool {
         keys::position(name).is_some_and(|index| self.assignment(index).is_some())
     }
 

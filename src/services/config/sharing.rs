@@ -52,7 +52,8 @@ impl Search {
     }
 
     /// Lets a repo whose daemon has read `file` keep it when `~/.ipfs_kit` becomes a repo.
-    pub(crate) fn keep_inheriting(&self, file: &Path) {
+    #[doc(hidden)]
+    pub fn keep_inheriting(&self, file: &Path) {
         if let Some(repo) = self.repo.as_ref().filter(|_| self.is_inherited(file)) {
             // The marker is missing after the first time.
             let _ = fs::remove_file(repo.join(OWN_SETTINGS_FILE));

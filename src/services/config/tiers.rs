@@ -6,7 +6,8 @@ use super::{Config, Settings};
 use crate::tier::TierOptions;
 
 impl Settings {
-    pub(crate) fn tiers(&self, config: &Config) -> TierOptions {
+    #[doc(hidden)]
+    pub fn tiers(&self, config: &Config) -> TierOptions {
         let cache_path = self.path("cache.disk_path", config);
         let cache_bytes = self
             .get("cache.disk_size")

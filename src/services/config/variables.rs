@@ -35,14 +35,14 @@ const OTHERS: &[&str] = &[
 ];
 
 /// The value of a variable; an empty one counts as unset.
-pub(crate) fn get(name: &str) -> Option<String> {
+pub fn get(name: &str) -> Option<String> {
     std::env::var(name)
         .ok()
         .filter(|value| !value.trim().is_empty())
 }
 
 /// The names of this process's unknown variables.
-pub(crate) fn unknown() -> Vec<String> {
+pub fn unknown() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     names.filter(|name| is_unknown(name)).collect()
 }
@@ -71,7 +71,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 /// A message about an unknown variable. It never has the value, which may be a secret.
-pub(crate) fn describe_unknown(name: &str) -> String {
+pub fn describe_unknown(name: &str) -> String {
     let advice = match nearest(&name.trim_start_matches(PREFIX).to_uppercase()) {
         Some(nearest) => format!("did you mean {PREFIX}{nearest}?"),
         None => "`ipfs-kit config show --verbose` lists the variables".to_owned(),

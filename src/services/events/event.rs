@@ -188,7 +188,7 @@ impl Notice {
 const HEARTBEAT: &str = "heartbeat";
 
 impl<D> Event<D> {
-    pub(crate) fn is_heartbeat(&self) -> bool {
+    pub fn is_heartbeat(&self) -> bool {
         self.kind == HEARTBEAT
     }
 }

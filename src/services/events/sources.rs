@@ -241,6 +241,7 @@ impl Sources {
                 _ if starting.is_some() => continue,
                 AlertEvent::Opened(alert) => ("alert.opened", alert),
                 AlertEvent::Closed(alert) => ("alert.closed", alert),
+                _ => continue,
             };
 
             let data = Details {

@@ -30,7 +30,7 @@ const WORKERS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The Python interpreters on the workers that would run this node's programs.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct WorkerPythons {
+pub struct WorkerPythons {
     /// The oldest patch release of each kind, by the name of its environment in a bundle.
     pub pythons: BTreeMap<String, Python>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct WorkerPythons {
 /// The parts of a bundle, which the node stores already.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct BundleParts {
+pub struct BundleParts {
     /// How the program is started.
     pub manifest: Manifest,
     /// CID of the program's folder.
@@ -50,7 +50,7 @@ pub(crate) struct BundleParts {
 
 /// A stored bundle.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct PackedBundle {
+pub struct PackedBundle {
     /// CID of the bundle, for a job's `program`
     pub cid: String,
 }

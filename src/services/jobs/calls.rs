@@ -19,7 +19,7 @@ const MAX_WAIT_MS: u32 = 20_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Request {
+pub enum Request {
     /// Submits a job, and waits while it is pending. The job's ID derives from the caller and
     /// `key`, so the request is idempotent.
     Submit {

@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// The job's description, its input or a result is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -29,7 +29,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    pub(crate) fn refused(kind: Kind, message: impl Into<String>) -> Self {
+    pub fn refused(kind: Kind, message: impl Into<String>) -> Self {
         ClusterError::Refused {
             kind,
             message: message.into(),

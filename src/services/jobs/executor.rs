@@ -247,7 +247,7 @@ impl<'a> Executor<'a> {
                     if runs < MAX_RUNS
                         && matches!(error.kind(), Kind::NotFound | Kind::Timeout) =>
                 {
-                    tracing::info!(%result, "failed to fetch a result; rerunning its task: {error}");
+                    info!(%result, "failed to fetch a result; rerunning its task: {error}");
                 }
                 Err(error) => return Ok((id, Ended::Stopped(error.to_string()))),
             }

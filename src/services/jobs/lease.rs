@@ -56,7 +56,7 @@ impl Lease {
 async fn renew_until_released(cluster: Cluster, entry: Entry, mut released: oneshot::Receiver<()>) {
     while timeout(RENEWAL_INTERVAL, &mut released).await.is_err() {
         if let Err(error) = renew(&cluster, &entry).await {
-            tracing::warn!(%error, "failed to renew the lease on a job's results; retrying later");
+            warn!(%error, "failed to renew the lease on a job's results; retrying later");
         }
     }
 
@@ -65,7 +65,7 @@ async fn renew_until_released(cluster: Cluster, entry: Entry, mut released: ones
         .boxed()
         .await
     {
-        tracing::debug!(%error, "failed to release the lease on a job's results; it will expire");
+        debug!(%error, "failed to release the lease on a job's results; it will expire");
     }
 }
 

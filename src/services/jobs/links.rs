@@ -113,7 +113,7 @@ pub async fn check_shared(jobs: &Jobs, name: &str, root: Cid) -> Result<Option<S
 }
 
 /// Formats the first few paths, followed by the number of the others.
-pub(crate) fn name_some<T: AsRef<[u8]>>(paths: &[T]) -> String {
+pub fn name_some<T: AsRef<[u8]>>(paths: &[T]) -> String {
     let named = Vec::from_iter(
         paths
             .iter()

@@ -22,7 +22,7 @@ const MAX_LINE_BYTES: usize = 4_096;
 
 /// Lines that a task of a job has printed.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct JobLog {
+pub struct JobLog {
     /// Task ID
     pub task: String,
     /// Name of the task's stage

@@ -38,15 +38,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub(crate) use self::{
-    bundles::{BundleParts, PackedBundle, WorkerPythons},
-    calls::Request,
-    error::Error,
-    links::name_some,
-    logs::JobLog,
-    status::{JobList, JobStage, JobState, JobStatus, JobTasks, RemovedJob},
-    versions::is_reference,
-};
+pub use self::bundles::{BundleParts, PackedBundle, WorkerPythons};
+pub use self::calls::Request;
+pub use self::error::Error;
+pub use self::links::name_some;
+pub use self::logs::JobLog;
+pub use self::status::{JobList, JobStage, JobState, JobStatus, JobTasks, RemovedJob};
+pub use self::versions::is_reference;
 pub use self::{
     spec::Job,
     status::{FailedTask, JobOutput},
@@ -71,7 +69,7 @@ const INVALID_JSON: &str = "unexpected JSON: ";
 
 /// The jobs of a node. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Jobs {
+pub struct Jobs {
     content: Content,
     names: Names,
     /// `None` where every job runs on this node alone.
@@ -147,9 +145,7 @@ impl Jobs {
             .await
             .is_err()
         {
-            tracing::warn!(
-                "timed out cancelling the tasks of this node's jobs; check `ipfs-kit task list`"
-            );
+            warn!("timed out cancelling the tasks of this node's jobs; check `ipfs-kit task list`");
         }
 
         // A daemon does this when it starts, but this repo may never have one.

@@ -10,7 +10,8 @@ const PLANNING_COST_FACTOR: usize = 64;
 
 impl Job {
     /// Validates the job as far as is possible without a node.
-    pub(crate) async fn check(&self) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn check(&self) -> Result<(), Error> {
         self.draft()?;
         self.plan().await.map(drop)
     }

@@ -323,7 +323,7 @@ impl Remote {
             match leasing.await {
                 Ok(lease) => self.state().task_leases.push(lease),
                 Err(error) => {
-                    tracing::warn!(%error, "failed to replicate task results; only workers have them")
+                    warn!(%error, "failed to replicate task results; only workers have them")
                 }
             }
         }

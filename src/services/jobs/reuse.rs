@@ -52,7 +52,7 @@ const MAX_MISSES: usize = 2 * FETCHES;
 
 /// A cache key: the hash of a task's kind, input and parameters, without scheduling hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Key(#[serde(with = "serde_bytes")] [u8; 32]);
+pub struct Key(#[serde(with = "serde_bytes")] [u8; 32]);
 
 impl Key {
     fn of(kind: &str, params: &BTreeMap<String, String>, input: &Cid) -> Self {
@@ -319,7 +319,7 @@ async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<Tas
                 .map(|error| error.to_string())
         };
         if let Some(error) = error {
-            tracing::warn!(error, "failed to cache some results of a job");
+            warn!(error, "failed to cache some results of a job");
             // Drop the backlog, because each further write could be as slow to fail.
             while queue.try_recv().is_ok() {}
         }

@@ -93,17 +93,19 @@ pub struct Job {
     /// Stages with their own settings, instead of `kind`, `program`, `then` and `reduce`. The last
     /// stage produces the job's result.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) stages: Vec<StageSpec>,
+    #[doc(hidden)]
+    pub stages: Vec<StageSpec>,
     /// Set for a caller that may not pin: a foreground job then keeps its results only for a while.
     #[serde(skip)]
-    pub(crate) is_unpinned: bool,
+    #[doc(hidden)]
+    pub is_unpinned: bool,
 }
 
 /// The description of a stage. Omitted settings are inherited from the job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "JobStageSpec")]
-pub(crate) struct StageSpec {
+pub struct StageSpec {
     /// Name by which later stages refer to this stage's results. Defaults to its kind.
     pub name: Option<String>,
     /// The kind of task.
@@ -247,7 +249,8 @@ impl Job {
 
     /// The fields that refer to content outside the job, so that the caller can resolve them in
     /// place.
-    pub(crate) fn inputs(&mut self) -> Vec<&mut String> {
+    #[doc(hidden)]
+    pub fn inputs(&mut self) -> Vec<&mut String> {
         let stage_names: BTreeSet<String> = self
             .stages
             .iter()
@@ -275,7 +278,8 @@ impl Job {
 
     /// Rewrites a job with programs in `then` or `reduce` as one with `stages`, where a program can
     /// be a bare CID.
-    pub(crate) fn expand_programs(&mut self) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn expand_programs(&mut self) -> Result<(), Error> {
         if !self
             .then
             .iter()
@@ -305,7 +309,8 @@ impl Job {
     }
 
     /// The kind of each stage.
-    pub(crate) fn kinds(&self) -> Result<Vec<String>, Error> {
+    #[doc(hidden)]
+    pub fn kinds(&self) -> Result<Vec<String>, Error> {
         let stages = self.all_stages().map_err(Error::Invalid)?;
         Ok(stages.iter().map(|stage| stage.kind().to_owned()).collect())
     }

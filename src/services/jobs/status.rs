@@ -10,7 +10,7 @@ use crate::registry::Version;
 /// it, `retried` when one does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum JobState {
+pub enum JobState {
     #[default]
     Pending,
     Running,
@@ -65,7 +65,8 @@ pub struct JobOutput {
     pub pushed: Option<String>,
     /// Stages of the job
     #[serde(default)]
-    pub(crate) stages: Vec<JobStage>,
+    #[doc(hidden)]
+    pub stages: Vec<JobStage>,
 }
 
 impl JobOutput {
@@ -96,7 +97,7 @@ pub struct FailedTask {
 
 /// The progress of a stage of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct JobStage {
+pub struct JobStage {
     /// Name of the stage
     pub name: String,
     /// Task kind
@@ -139,7 +140,7 @@ impl JobStage {
 
 /// A detached job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct JobStatus {
+pub struct JobStatus {
     /// Job ID
     pub id: String,
     /// Name of the job
@@ -218,14 +219,14 @@ impl JobStatus {
 
 /// A job that was removed.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RemovedJob {
+pub struct RemovedJob {
     /// Job ID
     pub id: String,
 }
 
 /// A page of the detached jobs.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct JobList {
+pub struct JobList {
     /// The jobs, the newest first
     pub jobs: Vec<JobStatus>,
     /// `after` for the next page; null on the last
@@ -234,7 +235,7 @@ pub(crate) struct JobList {
 
 /// A task of a detached job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct JobTask {
+pub struct JobTask {
     /// Task ID
     pub id: String,
     /// Name of the task's stage
@@ -258,7 +259,7 @@ pub(crate) struct JobTask {
 
 /// A page of a job's tasks.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct JobTasks {
+pub struct JobTasks {
     /// The tasks, in the order of their submission
     pub tasks: Vec<JobTask>,
     /// `after` for the next page; null on the last

@@ -57,7 +57,7 @@ async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
     let topic = &format!("ipfs-kit/{}/jobs", cluster.membership()?.cluster);
     let subscribed = net.gossip().subscribe(topic, MAX_CALLS).await;
     let mut incoming = subscribed
-        .inspect_err(|error| tracing::warn!(topic, %error, "failed to subscribe to the topic"))
+        .inspect_err(|error| warn!(topic, %error, "failed to subscribe to the topic"))
         .ok()?;
 
     let mut calls = FuturesUnordered::new();
@@ -95,7 +95,7 @@ async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) ->
             call
         }
         _ => {
-            tracing::debug!(%author, "rejected a job request: malformed, or not from a member");
+            debug!(%author, "rejected a job request: malformed, or not from a member");
             message.reject();
             return None;
         }

@@ -16,7 +16,7 @@ fn split(text: &str) -> Option<(Collection, &str)> {
 }
 
 /// Whether an input of a job names a dataset or a model.
-pub(crate) fn is_reference(input: &str) -> bool {
+pub fn is_reference(input: &str) -> bool {
     split(input).is_some()
 }
 

@@ -161,9 +161,9 @@ pub(super) async fn clean_up_requests(pinning: Arc<Pinning>) {
             }
             pinning.local.release_unused().await
         };
-        let remains = cleanup.await.inspect_err(
-            |error| tracing::debug!(%error, "failed to clean up pin requests; will retry"),
-        );
+        let remains = cleanup
+            .await
+            .inspect_err(|error| debug!(%error, "failed to clean up pin requests; will retry"));
 
         // In a cluster, the remaining holds are polled until the cluster has copied their
         // roots.
@@ -200,7 +200,7 @@ pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
                     pause = SITE_RECHECK_DELAY;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "failed to publish the zone and capacity; will retry");
+                    debug!(%error, "failed to publish the zone and capacity; will retry");
                     pause = retry.next_delay();
                 }
             }

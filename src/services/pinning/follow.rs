@@ -77,14 +77,14 @@ impl Pinning {
             && let Some(name) = self.key_of(&path).await
             && let Err(error) = self.names.put(name, record).await
         {
-            tracing::debug!(%path, %error, "failed to republish the record of a followed name");
+            debug!(%path, %error, "failed to republish the record of a followed name");
         }
 
         let is_key = matches!(path.root, Root::Name(Name::Key(_)));
         let Target { cid, record, ttl } = match self.target(path).await {
             Ok(target) => target,
             Err(error) => {
-                tracing::warn!(
+                warn!(
                     path = id.key,
                     %error,
                     "failed to resolve a followed name; keeping its current pin"

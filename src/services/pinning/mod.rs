@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 pub use accounts::Account;
 pub use error::PinningError;
-pub(crate) use local::transfer::{export_requests, import_requests};
+pub use local::transfer::{export_requests, import_requests};
 
 use crate::{
     base::Tasks, cluster::Cluster, config::PinOptions, content::Content, names::Names, net::Net,

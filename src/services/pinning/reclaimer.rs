@@ -81,7 +81,7 @@ impl Reclaimer {
 
             waiting.clear();
             if let Err(error) = result {
-                tracing::debug!(%error, "failed to reclaim released blocks; will retry");
+                debug!(%error, "failed to reclaim released blocks; will retry");
             }
         }
     }
@@ -202,7 +202,7 @@ impl Reclaimer {
             .reclaim(due, abandoned)
             .await
             .unwrap_or_else(|error| {
-                tracing::warn!(%error, "failed to reclaim released blocks");
+                warn!(%error, "failed to reclaim released blocks");
                 Default::default()
             });
         let took = started.elapsed().saturating_sub(reclaimed.waited);
@@ -210,7 +210,7 @@ impl Reclaimer {
         if reclaimed.blocks > 0 {
             self.has_archived_garbage |= reclaimed.frees_packs;
             self.content.compact_for(0).await?;
-            tracing::info!(blocks = reclaimed.blocks, "released blocks were reclaimed");
+            info!(blocks = reclaimed.blocks, "released blocks were reclaimed");
         }
         Ok(took)
     }

@@ -65,7 +65,7 @@ pub(super) async fn run<'a>(
     loop {
         let started = time::now();
         let ids = list(MAX_LISTED)
-            .inspect_err(|error| tracing::error!(%error, "failed to read the catalog of pins"));
+            .inspect_err(|error| error!(%error, "failed to read the catalog of pins"));
         let with_turn = |id: EntryId| turns.remove_entry(&id).unwrap_or((id, Turn::default()));
         turns = ids.unwrap_or_default().into_iter().map(with_turn).collect();
         if turns.is_empty() && running.is_empty() {
@@ -85,7 +85,7 @@ pub(super) async fn run<'a>(
                 () = tokio::time::sleep_until(deadline) => break,
             };
             if let Err(error) = &pause {
-                tracing::debug!(?id, %error, "failed to process a pin; will retry");
+                debug!(?id, %error, "failed to process a pin; will retry");
             }
 
             running.remove(&id);

@@ -89,7 +89,7 @@ impl Scrub {
             let pause = self
                 .pass_if_due()
                 .await
-                .inspect_err(|error| tracing::warn!(%error, "failed to scrub blocks; will retry"));
+                .inspect_err(|error| warn!(%error, "failed to scrub blocks; will retry"));
             tokio::time::sleep(pause.unwrap_or(REPAIR_INTERVAL).min(REPAIR_INTERVAL)).await;
 
             // This includes damage that reads have found. It comes after the sleep, because right
@@ -97,7 +97,7 @@ impl Scrub {
             let lost = self.content.repo().blocks().lost().await;
             self.repair(lost.unwrap_or_default()).await;
             if let Err(error) = Box::pin(self.content.heal_archived(FETCH_TIMEOUT)).await {
-                tracing::warn!(%error, "failed to repair archived content");
+                warn!(%error, "failed to repair archived content");
             }
         }
     }
@@ -166,13 +166,13 @@ impl Scrub {
             match self.content.heal(damage, FETCH_TIMEOUT).await {
                 Ok(fault) if fault.mended => _ = self.repaired.inc(),
                 Ok(fault) => {
-                    tracing::warn!(
+                    warn!(
                         file = fault.file,
                         reason = fault.reason,
                         "failed to repair a damaged block"
                     )
                 }
-                Err(error) => tracing::warn!(%error, "failed to repair a damaged block"),
+                Err(error) => warn!(%error, "failed to repair a damaged block"),
             }
         };
         stream::iter(damaged)

@@ -203,7 +203,7 @@ async fn log(plugin: String, stderr: ChildStderr, secret: String, last: watch::S
         .is_ok_and(|read| read > 0)
     {
         let text = sanitize(String::from_utf8_lossy(&line).trim_end(), &secret);
-        tracing::info!(%plugin, "{text}");
+        info!(%plugin, "{text}");
         last.send_replace(text);
         line.clear();
         tokio::time::sleep(LOG_LINE_DELAY).await;

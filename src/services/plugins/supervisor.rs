@@ -93,7 +93,7 @@ impl Supervisor {
             let Err(fault) = self.serve(process).await;
             *process = None;
 
-            tracing::warn!(plugin = %self.plugin.spec.name, "plugin failed: {fault}");
+            warn!(plugin = %self.plugin.spec.name, "plugin failed: {fault}");
             self.plugin.status.send_modify(|status| {
                 status.state = State::Failed;
                 status.error = Some(fault.to_string());
@@ -122,7 +122,7 @@ impl Supervisor {
                 Some(queued) = self.calls.recv() => call(process, queued, timeout).await?,
                 Some(Some(event)) = event => {
                     if let Err(error) = process.request("event", &event.json, timeout).await? {
-                        tracing::warn!(
+                        warn!(
                             plugin = %self.plugin.spec.name,
                             event = event.id,
                             "the plugin refused an event: {error}"

@@ -302,7 +302,7 @@ impl Registry {
         if is_leased
             && let Err(error) = cluster.change_catalog(Change::Remove(vec![lease.id])).await
         {
-            tracing::debug!(%error, "failed to release the lease of a push; it will expire");
+            debug!(%error, "failed to release the lease of a push; it will expire");
         }
         committed
     }
@@ -399,7 +399,7 @@ async fn wait_for_copies(
         };
         match cluster.put_entries(vec![entry], Some(pool)).await {
             Ok(()) => status = cluster.wait_for_copies(lease.cid).await?,
-            Err(error) => tracing::debug!(%error, "failed to replace a holder that is away"),
+            Err(error) => debug!(%error, "failed to replace a holder that is away"),
         }
     }
 
@@ -437,7 +437,7 @@ async fn keep_renewing(cluster: &Cluster, lease: &Entry) -> ClusterError {
         match renew(cluster, lease).await {
             Ok(()) => renewed = time::now(),
             Err(error) if renewed.elapsed() >= LEASE_TTL => return error,
-            Err(error) => tracing::debug!(%error, "failed to renew a push's lease; will retry"),
+            Err(error) => debug!(%error, "failed to renew a push's lease; will retry"),
         }
     }
 }

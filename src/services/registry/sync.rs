@@ -101,7 +101,7 @@ impl Registry {
             Scope::All
         };
         if let Err(error) = self.reconcile(scope).await {
-            tracing::warn!(
+            warn!(
                 %error,
                 "failed to update the records and local holds of datasets and models; will retry"
             );
@@ -340,7 +340,7 @@ impl Registry {
                         .get(&(name.clone(), moved.alias.clone()))
                         .is_some_and(|last| *last != moved.author)
                 {
-                    tracing::warn!(
+                    warn!(
                         %name,
                         alias = %moved.alias,
                         "ignoring this node's alias: the cluster already has one of that name"

@@ -67,11 +67,11 @@ impl Registry {
                     (started.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)
                 }
                 Err(error @ RegistryError::Cluster(_)) if error.kind() != Kind::Corrupt => {
-                    tracing::debug!(%error, "failed to sync datasets and models; will retry");
+                    debug!(%error, "failed to sync datasets and models; will retry");
                     retry.next_delay()
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "failed to keep datasets and models up to date");
+                    warn!(%error, "failed to keep datasets and models up to date");
                     MAX_INTERVAL
                 }
             };
@@ -202,7 +202,7 @@ impl Registry {
         match self.metadata.put(vec![(cid, Some(merged))]).await {
             Ok(_) => {}
             Err(error @ MetadataError::Invalid { .. }) => {
-                tracing::warn!(%error, "failed to index a version; queries will not find it")
+                warn!(%error, "failed to index a version; queries will not find it")
             }
             Err(error) => return Err(error.into()),
         }

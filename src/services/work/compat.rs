@@ -2,4 +2,4 @@
 
 use super::TaskRunner;
 
-crate::base::renamed!(Work => TaskRunner);
+renamed!(Work => TaskRunner);

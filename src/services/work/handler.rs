@@ -110,7 +110,7 @@ impl TaskContext {
             printer.print(&repo, &task, &fence, line.as_bytes())
         });
         if let Ok(Err(error)) = writing.await {
-            tracing::debug!(task = %self.task, %error, "failed to write a task's log");
+            debug!(task = %self.task, %error, "failed to write a task's log");
         }
     }
 
@@ -231,11 +231,13 @@ impl Registry {
     }
 
     /// Adds the handlers from the settings.
-    pub(crate) fn set_programs(&mut self, programs: Arc<Programs>) {
+    #[doc(hidden)]
+    pub fn set_programs(&mut self, programs: Arc<Programs>) {
         self.programs = Some(programs);
     }
 
-    pub(crate) fn has_programs(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_programs(&self) -> bool {
         self.programs.is_some()
     }
 

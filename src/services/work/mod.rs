@@ -23,7 +23,8 @@ pub(crate) use bundle::Bundle;
 pub use error::WorkError;
 pub use handler::{Noop, Registry, TaskContext, TaskHandler, TaskResult};
 pub use process::{ProcessHandler, ProcessLimits, run_supervisor};
-pub(crate) use programs::{HandlerNote, Programs};
+#[doc(hidden)]
+pub use programs::{HandlerNote, Programs};
 pub use runner::TaskRunner;
 pub use word_count::{WordCount, WordCounter, WordCounts};
 

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A diagnostic about a handler, for the operator.
-pub(crate) struct HandlerNote {
+pub struct HandlerNote {
     /// The finding, as a sentence.
     pub found: String,
     /// The remedy, if something is wrong.
@@ -39,7 +39,7 @@ struct Loaded {
 }
 
 /// The handlers configured in the settings.
-pub(crate) struct Programs {
+pub struct Programs {
     search: Search,
     repo: PathBuf,
     /// The stamps of the candidate settings files. Locked during a reload.
@@ -152,7 +152,7 @@ impl Programs {
             return true;
         };
 
-        tracing::warn!("failed to reload the task handlers; keeping the previous ones: {error}");
+        warn!("failed to reload the task handlers; keeping the previous ones: {error}");
         self.loaded().error = Some(error.to_string());
         false
     }

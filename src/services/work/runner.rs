@@ -177,7 +177,8 @@ impl TaskRunner {
 
     /// Reads the log of an ended [`TaskRunner::run_here`] task from `offset`. Returns `None` if
     /// there is no log for this attempt.
-    pub(crate) async fn output_here(
+    #[doc(hidden)]
+    pub async fn output_here(
         &self,
         task: TaskId,
         attempt: Option<Fence>,
@@ -205,7 +206,8 @@ impl TaskRunner {
     }
 
     /// Releases the results of [`TaskRunner::run_here`] that earlier processes left held.
-    pub(crate) async fn release_old(&self) {
+    #[doc(hidden)]
+    pub async fn release_old(&self) {
         let keys = self.kept(OwnerKind::LocalResult.prefix().into()).await;
         let owners = keys.iter().map(|key| Owner::from_key(key)).collect();
         self.release_all(owners).await;
@@ -398,11 +400,9 @@ impl TaskRunner {
                 .err()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            tracing::warn!(
+            warn!(
                 kind,
-                pause_ms,
-                error,
-                "suspended this task kind on this worker after repeated failures"
+                pause_ms, error, "suspended this task kind on this worker after repeated failures"
             );
         }
     }
@@ -423,7 +423,7 @@ impl TaskRunner {
         repo.blocks().end_generation();
 
         if let Err(error) = released {
-            tracing::warn!(%owner, %error, "failed to release a hold");
+            warn!(%owner, %error, "failed to release a hold");
         }
     }
 }
@@ -433,7 +433,7 @@ impl DataPlane for TaskRunner {
         let content = self.content.clone();
         Box::pin(async move {
             content.held_lately(&cid).await.unwrap_or_else(|error| {
-                tracing::warn!(%cid, %error, "failed to check whether a task's input is stored");
+                warn!(%cid, %error, "failed to check whether a task's input is stored");
                 false
             })
         })
@@ -501,7 +501,7 @@ impl DataPlane for TaskRunner {
                         .await;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "failed to read the holds of earlier attempts")
+                    warn!(%error, "failed to read the holds of earlier attempts")
                 }
             }
         })
@@ -536,7 +536,7 @@ impl DataPlane for TaskRunner {
         let budget = self.prefetches.clone();
         Box::pin(async move {
             if let Err(error) = content.prefetch(input, &budget).await {
-                tracing::debug!(%input, %error, "failed to prefetch a task's input");
+                debug!(%input, %error, "failed to prefetch a task's input");
             }
         })
     }
@@ -557,7 +557,7 @@ impl DataPlane for TaskRunner {
                 .hold_instead(&cluster, &cid, Some(attempt))
                 .await
             {
-                tracing::warn!(%task, %error, "failed to transfer an output's hold to the cluster");
+                warn!(%task, %error, "failed to transfer an output's hold to the cluster");
             }
         })
     }
@@ -645,7 +645,7 @@ impl DataPlane for TaskRunner {
         let content = self.content.clone();
         Box::pin(async move {
             if let Err(error) = content.build_manifest(node, part).await {
-                tracing::debug!(%node, %error, "failed to build the manifest of a part");
+                debug!(%node, %error, "failed to build the manifest of a part");
             }
         })
     }
@@ -702,7 +702,7 @@ impl DataPlane for TaskRunner {
         Box::pin(async move {
             for kind in [OwnerKind::ClusterCopy, OwnerKind::TaskResult] {
                 if let Err(error) = pins.pin_holds(kind).await {
-                    tracing::warn!(%error, "failed to convert cluster holds into local pins");
+                    warn!(%error, "failed to convert cluster holds into local pins");
                 }
             }
         })

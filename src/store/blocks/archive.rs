@@ -33,14 +33,14 @@ const MAX_LISTED_STUBS: u64 = 1 << 19;
 
 /// Where the data of an archived block begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PackOffset {
+pub struct PackOffset {
     pub pack: u64,
     pub offset: u32,
 }
 
 /// The content of a stub.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ArchivedBlock {
+pub struct ArchivedBlock {
     pub cid: Cid,
     pub links: Vec<Cid>,
     pub size: u32,
@@ -48,7 +48,7 @@ pub(crate) struct ArchivedBlock {
 }
 
 /// An [`ArchivedBlock`] without its links.
-pub(crate) struct Stub {
+pub struct Stub {
     pub cid: Cid,
     pub size: u32,
     pub at: PackOffset,
@@ -56,21 +56,21 @@ pub(crate) struct Stub {
 
 /// A number of blocks and their bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amount {
+pub struct Amount {
     pub blocks: u64,
     pub bytes: u64,
 }
 
 impl Amount {
     /// Adds one block of `size` bytes.
-    pub(crate) fn count(&mut self, size: u32) {
+    pub fn count(&mut self, size: u32) {
         self.blocks += 1;
         self.bytes += u64::from(size);
     }
 }
 
 /// Holds the data of archived blocks.
-pub(crate) trait Archive: Send + Sync {
+pub trait Archive: Send + Sync {
     /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or damaged; its stubs are
     /// then marked as broken.
     fn read(&self, cid: Cid, at: PackOffset, size: u32)
@@ -105,7 +105,8 @@ impl Blocks {
     }
 
     /// Whether reading the block's data costs a request to the archive.
-    pub(crate) fn is_archived(&self, cid: &Cid) -> bool {
+    #[doc(hidden)]
+    pub fn is_archived(&self, cid: &Cid) -> bool {
         let key = self.key_of(cid);
         self.inner
             .core
@@ -115,12 +116,14 @@ impl Blocks {
     }
 
     /// The number and total size of the archived blocks.
-    pub(crate) fn archived(&self) -> Amount {
+    #[doc(hidden)]
+    pub fn archived(&self) -> Amount {
         self.inner.core.index().archived
     }
 
     /// The pack of an archived block.
-    pub(crate) async fn pack_of(&self, cid: &Cid) -> Result<Option<u64>, StoreError> {
+    #[doc(hidden)]
+    pub async fn pack_of(&self, cid: &Cid) -> Result<Option<u64>, StoreError> {
         if !self.is_archived(cid) {
             return Ok(None);
         }
@@ -189,10 +192,8 @@ impl Blocks {
 
     /// Reads a block from the disk or the archive, and verifies it against the CID with which it
     /// was put. Bypasses the caches, and does not count as a use of the block.
-    pub(crate) fn load<'a>(
-        &'a self,
-        cid: &'a Cid,
-    ) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
+    #[doc(hidden)]
+    pub fn load<'a>(&'a self, cid: &'a Cid) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
         Box::pin(async move {
             let core = &self.inner.core;
             let hash = cid.hash().to_bytes();
@@ -226,7 +227,8 @@ impl Blocks {
 
     /// As [`Blocks::load`], but takes a block of a damaged pack from the caches; `None` if they
     /// lack it.
-    pub(crate) async fn load_or_cached(&self, cid: &Cid) -> Result<Option<NewBlock>, StoreError> {
+    #[doc(hidden)]
+    pub async fn load_or_cached(&self, cid: &Cid) -> Result<Option<NewBlock>, StoreError> {
         match self.load(cid).await {
             Err(error) if error.kind() == Kind::Corrupt => {}
             loaded => return loaded,
@@ -243,11 +245,12 @@ impl Blocks {
     }
 
     /// Checks the archive, if there is one. A failure is only logged.
-    pub(crate) async fn check_archive(&self) {
+    #[doc(hidden)]
+    pub async fn check_archive(&self) {
         if let Some(archive) = self.archive()
             && let Err(error) = archive.check().await
         {
-            tracing::warn!(%error, "failed to check a tier");
+            warn!(%error, "failed to check a tier");
         }
     }
 
@@ -260,12 +263,14 @@ impl Blocks {
     }
 
     /// Replaces the records of stored blocks by stubs, durably. Their pack must be durable already.
-    pub(crate) async fn replace_by_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn replace_by_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
         self.write_stubs(stubs, false).await
     }
 
     /// As [`Blocks::replace_by_stubs`], for blocks that are not stored. They count as put.
-    pub(crate) async fn put_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn put_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
         self.inner.core.admit(0)?;
         self.write_stubs(stubs, true).await
     }
@@ -289,7 +294,8 @@ impl Blocks {
     }
 
     /// Replaces stubs by their blocks, which count as read. Durable after [`Blocks::sync`].
-    pub(crate) async fn restore(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn restore(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.inner
             .core
             .admit(blocks.iter().map(super::disk_size).sum())?;
@@ -312,7 +318,8 @@ impl Blocks {
     /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without
     /// stubs can be deleted, even if a crash follows, provided that the caller writes no stub
     /// meanwhile. Fails if a stub may have been lost.
-    pub(crate) async fn census(&self, listed: HashSet<u64>) -> Result<Census, StoreError> {
+    #[doc(hidden)]
+    pub async fn census(&self, listed: HashSet<u64>) -> Result<Census, StoreError> {
         // A cancelled caller may have left stubs in the queue.
         self.flush().await?;
 
@@ -340,7 +347,8 @@ impl Blocks {
 
     /// The readable stubs of some of `packs`, sorted by offset. The batch covers as many packs as
     /// fit within [`MAX_LISTED_STUBS`], and at least one.
-    pub(crate) async fn stub_batch(
+    #[doc(hidden)]
+    pub async fn stub_batch(
         &self,
         packs: HashSet<u64>,
     ) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
@@ -370,7 +378,8 @@ impl Blocks {
     }
 
     /// The packs that readable stubs point into.
-    pub(crate) async fn packs_in_use(&self) -> Result<HashSet<u64>, StoreError> {
+    #[doc(hidden)]
+    pub async fn packs_in_use(&self) -> Result<HashSet<u64>, StoreError> {
         let core = Arc::clone(&self.inner.core);
         let reading =
             spawn_blocking(move || core.readable_stubs().map(|stub| stub.at.pack).collect());
@@ -380,7 +389,7 @@ impl Blocks {
 
 /// The result of [`Blocks::census`].
 #[derive(Default)]
-pub(crate) struct Census {
+pub struct Census {
     /// The blocks that have stubs, by pack.
     pub live: HashMap<u64, Amount>,
     /// The stubs of the requested packs.

@@ -52,22 +52,26 @@ impl BrokenStubs {
 
 impl Blocks {
     /// Whether the block has a stub and counts as absent.
-    pub(crate) fn is_broken(&self, cid: &Cid) -> bool {
+    #[doc(hidden)]
+    pub fn is_broken(&self, cid: &Cid) -> bool {
         let index = self.inner.core.index();
         !index.broken.is_empty() && index.broken.contains(&index.key(&cid.hash().to_bytes()))
     }
 
-    pub(crate) fn has_broken(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_broken(&self) -> bool {
         !self.inner.core.index().broken.is_empty()
     }
 
     /// The number of broken stubs by pack.
-    pub(crate) fn broken_packs(&self) -> BTreeMap<u64, u64> {
+    #[doc(hidden)]
+    pub fn broken_packs(&self) -> BTreeMap<u64, u64> {
         self.inner.core.index().broken.counts.clone()
     }
 
     /// The links in a block's record, even if that is a broken stub.
-    pub(crate) async fn recorded_links(&self, cid: &Cid) -> Result<Vec<Cid>, StoreError> {
+    #[doc(hidden)]
+    pub async fn recorded_links(&self, cid: &Cid) -> Result<Vec<Cid>, StoreError> {
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
         let found = found.filter(|(record, _)| record.cid.codec() == cid.codec());
         Ok(found
@@ -76,7 +80,8 @@ impl Blocks {
     }
 
     /// Makes all blocks of these packs count as absent. Reads every stub.
-    pub(crate) async fn mark_broken(&self, packs: HashSet<u64>) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn mark_broken(&self, packs: HashSet<u64>) -> Result<(), StoreError> {
         if packs.is_empty() {
             return Ok(());
         }
@@ -88,7 +93,8 @@ impl Blocks {
     }
 
     /// The reverse of [`Blocks::mark_broken`].
-    pub(crate) fn mark_intact(&self, packs: &HashSet<u64>) {
+    #[doc(hidden)]
+    pub fn mark_intact(&self, packs: &HashSet<u64>) {
         let broken = &mut self.inner.core.index_mut().broken;
         broken.packs.retain(|_, pack| !packs.contains(pack));
         broken.counts.retain(|pack, _| !packs.contains(pack));
@@ -96,7 +102,8 @@ impl Blocks {
 
     /// Whether the block is archived in a pack that is lost, unreachable or owned by another repo.
     /// If the pack turns out to be lost, its stubs are marked as broken.
-    pub(crate) async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
         let Some(archive) = self.archive() else {
             return Ok(false);
         };
@@ -107,7 +114,8 @@ impl Blocks {
     }
 
     /// Stores the lost blocks that the disk cache has, and returns their number.
-    pub(crate) async fn repair_from_cache(&self) -> Result<u64, StoreError> {
+    #[doc(hidden)]
+    pub async fn repair_from_cache(&self) -> Result<u64, StoreError> {
         let Some(cache) = self.disk_cache() else {
             return Ok(0);
         };

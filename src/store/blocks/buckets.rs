@@ -4,7 +4,7 @@ use url::Url;
 
 /// Returns `s3://BUCKET at HOST`, without the key prefix. For Amazon S3, whose bucket names are
 /// global, it is just `s3://BUCKET`.
-pub(crate) fn bucket_name(url: &str, endpoint: Option<&str>) -> String {
+pub fn bucket_name(url: &str, endpoint: Option<&str>) -> String {
     let bucket = url
         .trim_start_matches("s3://")
         .split('/')

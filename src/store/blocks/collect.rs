@@ -90,7 +90,8 @@ impl Blocks {
     }
 
     /// Whether any guard of [`Blocks::adding`] is held.
-    pub(crate) fn is_adding(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_adding(&self) -> bool {
         self.inner.core.generations().is_adding()
     }
 
@@ -208,7 +209,7 @@ pub struct Marker {
     /// Whether this marker runs concurrently with the collection's own marker.
     concurrent: bool,
     /// Whether a raw block was missing. It has no links, so the walk does not report it.
-    pub(crate) lacks_leaves: bool,
+    pub lacks_leaves: bool,
 }
 
 impl Drop for Marker {
@@ -254,7 +255,7 @@ impl Marker {
 
     /// Whether a stored block and everything below it are known to be marked. A hold on the block's
     /// raw CID marks only the block itself.
-    pub(crate) fn keeps_all_below(&self, cid: &Cid) -> bool {
+    pub fn keeps_all_below(&self, cid: &Cid) -> bool {
         let index = self.core.index();
         let Some((location, marks)) = index.mark(&index.key(&cid.hash().to_bytes()), |old| old)
         else {
@@ -487,7 +488,7 @@ impl Collection {
     }
 
     /// As [`Collection::remove`], for the blocks that pass `filter`.
-    pub(crate) fn remove_if(
+    pub fn remove_if(
         &self,
         locations: &[u64],
         filter: &dyn Fn(&Cid) -> bool,
@@ -498,7 +499,7 @@ impl Collection {
     }
 
     /// The raw CIDs of the blocks at these locations, except those that have moved since.
-    pub(crate) fn cids_at(&self, locations: &[u64]) -> Result<Vec<Cid>, StoreError> {
+    pub fn cids_at(&self, locations: &[u64]) -> Result<Vec<Cid>, StoreError> {
         let blocks = self.read_at_locations(locations)?;
         Ok(blocks.into_iter().map(|block| block.cid).collect())
     }
@@ -506,7 +507,7 @@ impl Collection {
     /// Selects at most `count` reachable or young blocks with about `bytes` of data on this disk.
     /// Blocks without a recent read are preferred, and among those the oldest. Returns their CIDs
     /// in file order, and their total size. Call it when all roots are walked.
-    pub(crate) fn coldest(&self, bytes: u64, count: usize) -> Result<(Vec<Cid>, u64), StoreError> {
+    pub fn coldest(&self, bytes: u64, count: usize) -> Result<(Vec<Cid>, u64), StoreError> {
         let mut candidates = Vec::new();
         let last_read = self.core.tiering.last_reads();
         for shard in 0..=u8::MAX {
@@ -535,10 +536,7 @@ impl Collection {
     }
 
     /// The unmarked blocks, including young ones, that may have links and pass the filter `wanted`.
-    pub(crate) fn unmarked_branches(
-        &self,
-        wanted: impl Fn(&Cid) -> bool,
-    ) -> Result<Vec<Cid>, StoreError> {
+    pub fn unmarked_branches(&self, wanted: impl Fn(&Cid) -> bool) -> Result<Vec<Cid>, StoreError> {
         let mut found = Vec::new();
 
         for shard in 0..=u8::MAX {
@@ -578,7 +576,7 @@ impl Collection {
     }
 
     /// Whether a stored block is unmarked, and protected only because its generation is young.
-    pub(crate) fn is_only_young(&self, cid: &Cid) -> bool {
+    pub fn is_only_young(&self, cid: &Cid) -> bool {
         let index = self.core.index();
         let found = index.mark(&index.key(&cid.hash().to_bytes()), |old| old);
         found.is_some_and(|(_, marks)| !marks::is_marked(marks) && self.young.contains(marks))

@@ -112,7 +112,7 @@ impl Compactor {
                 (Ok(()) | Err(Stop::Cancelled), Some(reply)) => drop(reply.send(Ok(compacted))),
                 (Err(Stop::Failed(e)), Some(reply)) => drop(reply.send(Err(e))),
                 (Err(Stop::Failed(e)), None) => {
-                    tracing::warn!(error = %e, "failed to compact segments")
+                    warn!(error = %e, "failed to compact segments")
                 }
                 (_, None) => {}
             }
@@ -217,7 +217,7 @@ impl Compactor {
         self.discard(segment)?;
         compacted.segments.push(segment);
         compacted.removed_bytes += info.len;
-        tracing::debug!(
+        debug!(
             segment,
             bytes = info.len,
             moved_bytes,

@@ -247,7 +247,7 @@ impl Core {
 
     /// Stops writing until the next start; the first reason is kept.
     pub(super) fn poison(&self, reason: &dyn std::fmt::Display) {
-        tracing::error!(%reason, "the block store is read-only until the next start");
+        error!(%reason, "the block store is read-only until the next start");
         let _ = self.poison.set(reason.to_string());
     }
 
@@ -500,7 +500,7 @@ impl Core {
 
         if info.unreadable != Unreadable::Retained {
             info.unreadable = Unreadable::Retained;
-            tracing::warn!(
+            warn!(
                 segment,
                 "failed to read parts of a segment from the disk; keeping its file"
             );
@@ -553,7 +553,7 @@ impl Core {
         if self.index_mut().remove_at(key, location) {
             self.remember_damage(location, hash, reason);
             self.dropped.notify_one();
-            tracing::warn!(
+            warn!(
                 segment = location.segment,
                 offset = location.offset,
                 reason,

@@ -26,13 +26,15 @@ impl DamageSignal {
 impl Blocks {
     /// A receiver that is notified of each loss from now on. Unlike [`Blocks::found_damage`], this
     /// supports any number of callers.
-    pub(crate) fn watch_damage(&self) -> watch::Receiver<()> {
+    #[doc(hidden)]
+    pub fn watch_damage(&self) -> watch::Receiver<()> {
         self.inner.core.dropped.watchers.subscribe()
     }
 
     /// Whether the disk is known to have damage or the archive a problem, including those found
     /// before this start.
-    pub(crate) async fn may_lack_blocks(&self) -> bool {
+    #[doc(hidden)]
+    pub async fn may_lack_blocks(&self) -> bool {
         let has_problem = self
             .archive()
             .is_some_and(|archive| archive.problem().is_some());

@@ -45,11 +45,9 @@ mod tiering;
 mod visit;
 mod writer;
 
-pub(crate) use self::{
-    archive::{Amount, Archive, ArchivedBlock, PackOffset, Stub},
-    space::SpaceRequest,
-    tiering::Relief,
-};
+pub use self::archive::{Amount, Archive, ArchivedBlock, PackOffset, Stub};
+pub use self::space::SpaceRequest;
+pub use self::tiering::Relief;
 pub use self::{
     collect::{AddGuard, Collection, MarkStep, Marker, SLICE},
     compact::{Compacted, TIDY_PERCENT},
@@ -60,7 +58,7 @@ use self::{
     writer::{Job, KeyedBlock, MovedRecord, Reply, Writer},
 };
 pub use crate::base::LinkedBlock as NewBlock;
-pub(crate) use buckets::bucket_name;
+pub use buckets::bucket_name;
 
 /// Jobs that a writing thread's queue holds; further callers wait.
 const QUEUE_CAPACITY: usize = 64;
@@ -82,8 +80,10 @@ pub struct BlockStat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The segment's number.
+    #[doc(hidden)]
     pub segment: u32,
     /// Byte offset in the segment file.
+    #[doc(hidden)]
     pub offset: u64,
     /// The block's CID, if it is still known.
     pub cid: Option<Cid>,
@@ -116,8 +116,10 @@ pub struct VerifyReport {
 /// A position in a listing of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Cursor {
-    pub(crate) segment: u32,
-    pub(crate) offset: u32,
+    #[doc(hidden)]
+    pub segment: u32,
+    #[doc(hidden)]
+    pub offset: u32,
 }
 
 /// A generation of the store: it advances with every job that removes blocks.
@@ -243,7 +245,8 @@ impl Blocks {
 
     /// As [`Blocks::put`], for blocks from other peers. A long download is dropped from the page
     /// cache.
-    pub(crate) async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.inner
             .core
             .tiering
@@ -293,7 +296,8 @@ impl Blocks {
 
     /// As [`Blocks::put_needed`], and may use the disk's reserved space. For directory blocks that
     /// replace ones with more entries.
-    pub(crate) async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement)
             .await
     }
@@ -479,7 +483,8 @@ impl Blocks {
 
     /// Waits until a block is found to be damaged. Supports only one caller, which is also notified
     /// of damage found between its calls.
-    pub(crate) async fn found_damage(&self) {
+    #[doc(hidden)]
+    pub async fn found_damage(&self) {
         self.inner.core.dropped.notified().await;
     }
 
@@ -505,7 +510,8 @@ impl Blocks {
     }
 
     /// The cursor from which [`Blocks::list`] returns the blocks that are put from now on.
-    pub(crate) fn end(&self) -> Cursor {
+    #[doc(hidden)]
+    pub fn end(&self) -> Cursor {
         let index = self.inner.core.index();
         let last = index.segments.last_key_value();
         last.map_or_else(Cursor::default, |(segment, info)| Cursor {
@@ -576,12 +582,14 @@ impl Blocks {
     }
 
     /// Stops reporting the damage at this position, after [`Blocks::forget`].
-    pub(crate) fn resolve_damage(&self, segment: u32, offset: u64) {
+    #[doc(hidden)]
+    pub fn resolve_damage(&self, segment: u32, offset: u64) {
         self.inner.core.resolve_damage((segment, offset));
     }
 
     /// The number of blocks that were found damaged since the opening and are not repaired.
-    pub(crate) fn damaged_since_opening(&self) -> usize {
+    #[doc(hidden)]
+    pub fn damaged_since_opening(&self) -> usize {
         self.inner.core.later_damage.lock().len()
     }
 

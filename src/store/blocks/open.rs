@@ -61,7 +61,7 @@ pub(super) fn open(
     }
 
     for damage in &damage {
-        tracing::warn!(
+        warn!(
             segment = damage.segment,
             offset = damage.offset,
             cid = damage.cid.map(|c| c.to_string()),
@@ -211,7 +211,7 @@ fn load_segment(
     }
 
     if fs::metadata(&checkpoint_path).is_ok_and(|found| found.len() > loaded.end) {
-        tracing::warn!(
+        warn!(
             file = %checkpoint_path.display(),
             offset = loaded.end,
             "a checkpoint is corrupt; rebuilding it from its segment"
@@ -227,7 +227,7 @@ fn load_segment(
         },
     );
     if loaded.covered > len {
-        tracing::warn!(
+        warn!(
             segment,
             "a checkpoint extends beyond the end of its segment; rebuilding it"
         );
@@ -262,7 +262,7 @@ fn load_segment(
     let stays_active = is_last && own_salt.is_some() && !tail.unreadable;
     if found_more || tail.end < len {
         if tail.end < len && is_last && !tail.unreadable {
-            tracing::warn!(
+            warn!(
                 segment,
                 offset = tail.end,
                 "the block store ends in a torn write; truncating it"
@@ -325,7 +325,7 @@ fn load_segment(
 /// Writes a checkpoint. Errors are logged: the repo must open on a full disk.
 fn save(checkpoint: &mut Checkpoint, synced: u64) {
     if let Err(error) = checkpoint.write(u32::try_from(synced).unwrap_or(u32::MAX)) {
-        tracing::warn!(%error, "failed to write a checkpoint; the next start will take longer");
+        warn!(%error, "failed to write a checkpoint; the next start will take longer");
     }
 }
 

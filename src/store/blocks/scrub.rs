@@ -8,7 +8,8 @@ use crate::store::StoreError;
 impl Blocks {
     /// As [`Blocks::verify`], for a page of [`Blocks::list`]. The block cache is neither read nor
     /// filled.
-    pub(crate) async fn verify_page(
+    #[doc(hidden)]
+    pub async fn verify_page(
         &self,
         from: Cursor,
         limit: usize,

@@ -14,19 +14,21 @@ const MAX_REQUESTS: usize = 256;
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request for free space. Dropping it lets the caller continue.
-pub(crate) struct SpaceRequest {
+pub struct SpaceRequest {
     pub bytes: u64,
     _done: oneshot::Sender<()>,
 }
 
 impl Blocks {
     /// The most bytes that this store can hold; `None` if it has no limit or has an archive.
-    pub(crate) fn capacity(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn capacity(&self) -> Option<u64> {
         self.limit().filter(|_| !self.has_archive())
     }
 
     /// The bytes that still fit within the storage limit.
-    pub(crate) fn free_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> u64 {
         self.limit()
             .unwrap_or(u64::MAX)
             .saturating_sub(self.inner.core.index().disk_bytes())
@@ -34,24 +36,28 @@ impl Blocks {
 
     /// Keeps later additions from protecting the blocks that are stored now, if a generation can be
     /// spared for it.
-    pub(crate) fn end_generation(&self) {
+    #[doc(hidden)]
+    pub fn end_generation(&self) {
         self.inner.core.generations().end_early();
     }
 
     /// The receiver of space requests. Only the first caller gets any, and is thereby the
     /// reclaimer.
-    pub(crate) fn space_requests(&self) -> mpsc::Receiver<SpaceRequest> {
+    #[doc(hidden)]
+    pub fn space_requests(&self) -> mpsc::Receiver<SpaceRequest> {
         let (sender, receiver) = mpsc::channel(MAX_REQUESTS);
         self.inner.core.reclaimer.get_or_init(|| sender);
         receiver
     }
 
-    pub(crate) fn has_reclaimer(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_reclaimer(&self) -> bool {
         self.inner.core.reclaimer.get().is_some()
     }
 
     /// Waits while the reclaimer, if there is one, tries to free `bytes`.
-    pub(crate) fn request_space(&self, bytes: u64) -> BoxFuture<'_, ()> {
+    #[doc(hidden)]
+    pub fn request_space(&self, bytes: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let Some(reclaimer) = self.inner.core.reclaimer.get() else {
                 return;

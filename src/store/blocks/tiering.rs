@@ -34,7 +34,7 @@ const SPACE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The result of an attempt to free space for waiting puts.
 #[derive(Clone, Default)]
-pub(crate) enum Relief {
+pub enum Relief {
     /// Some space was freed, or will be by the next attempt.
     #[default]
     Progress,
@@ -68,7 +68,7 @@ pub(super) struct Tiering {
 }
 
 /// Blocks read since the start, by their source.
-pub(crate) struct Hits {
+pub struct Hits {
     pub disk: u64,
     pub archive: u64,
     pub network: u64,
@@ -122,7 +122,8 @@ impl Blocks {
 
     /// Attaches or detaches the archive. While one is attached, a task has to answer
     /// [`Blocks::pressure`] with [`Blocks::relieve`].
-    pub(crate) fn set_archive(&self, archive: Option<Weak<dyn Archive>>) {
+    #[doc(hidden)]
+    pub fn set_archive(&self, archive: Option<Weak<dyn Archive>>) {
         if archive.is_some() {
             self.tiering()
                 .reads
@@ -131,38 +132,46 @@ impl Blocks {
         *self.tiering().archive.write() = archive;
     }
 
-    pub(crate) fn archive(&self) -> Option<Arc<dyn Archive>> {
+    #[doc(hidden)]
+    pub fn archive(&self) -> Option<Arc<dyn Archive>> {
         self.tiering().archive.read().as_ref()?.upgrade()
     }
 
-    pub(crate) fn has_archive(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_archive(&self) -> bool {
         self.tiering().has_archive()
     }
 
-    pub(crate) fn set_disk_cache(&self, cache: DiskCache) {
+    #[doc(hidden)]
+    pub fn set_disk_cache(&self, cache: DiskCache) {
         self.tiering().cache.get_or_init(|| cache);
     }
 
-    pub(crate) fn disk_cache(&self) -> Option<&DiskCache> {
+    #[doc(hidden)]
+    pub fn disk_cache(&self) -> Option<&DiskCache> {
         self.tiering().cache.get()
     }
 
-    pub(crate) fn transit(&self) -> &Transit {
+    #[doc(hidden)]
+    pub fn transit(&self) -> &Transit {
         &self.tiering().transit
     }
 
     /// Whether the node collects garbage automatically, so that blocks cached in the store cannot
     /// crowd out other content.
-    pub(crate) fn collects_garbage(&self) -> bool {
+    #[doc(hidden)]
+    pub fn collects_garbage(&self) -> bool {
         self.tiering().collects_garbage.load(Relaxed)
     }
 
-    pub(crate) fn set_collects_garbage(&self, collects: bool) {
+    #[doc(hidden)]
+    pub fn set_collects_garbage(&self, collects: bool) {
         self.tiering().collects_garbage.store(collects, Relaxed);
     }
 
     /// As [`Blocks::size`], also for a block that only the disk cache has.
-    pub(crate) async fn served_size(&self, cid: &Cid) -> Option<u32> {
+    #[doc(hidden)]
+    pub async fn served_size(&self, cid: &Cid) -> Option<u32> {
         match self.size(cid).await.ok()? {
             None => Box::pin(self.disk_cache()?.size(cid)).await,
             size => size,
@@ -170,14 +179,16 @@ impl Blocks {
     }
 
     /// As [`Blocks::get`], also for a block that only the disk cache has.
-    pub(crate) async fn get_served(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
+    #[doc(hidden)]
+    pub async fn get_served(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
         Ok(match (self.get(cid).await?, self.disk_cache()) {
             (None, Some(cache)) => Box::pin(cache.get(cid, None)).await,
             (found, _) => found,
         })
     }
 
-    pub(crate) fn hits(&self) -> Hits {
+    #[doc(hidden)]
+    pub fn hits(&self) -> Hits {
         let Tiering {
             disk_hits,
             archive_hits,
@@ -193,13 +204,15 @@ impl Blocks {
 
     /// Waits until a put passes the watermark. Returns the bytes of the largest put that waits for
     /// [`Blocks::relieve`], or 0.
-    pub(crate) async fn pressure(&self) -> u64 {
+    #[doc(hidden)]
+    pub async fn pressure(&self) -> u64 {
         self.tiering().pressure.notified().await;
         self.tiering().wanted.swap(0, Relaxed)
     }
 
     /// Lets the waiting puts try again.
-    pub(crate) fn relieve(&self, relief: Relief) {
+    #[doc(hidden)]
+    pub fn relieve(&self, relief: Relief) {
         self.tiering().relief.send_replace(relief);
     }
 

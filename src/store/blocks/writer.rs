@@ -242,7 +242,7 @@ impl Writer {
         }
 
         if let Err(e) = self.flush() {
-            tracing::warn!(error = %e, "failed to flush the block store while closing it");
+            warn!(error = %e, "failed to flush the block store while closing it");
         }
     }
 
@@ -715,7 +715,7 @@ impl Writer {
             .checkpoint
             .write(u32::try_from(synced).unwrap_or(u32::MAX))
         {
-            tracing::debug!(error = %e, "failed to write a checkpoint");
+            debug!(error = %e, "failed to write a checkpoint");
         }
     }
 

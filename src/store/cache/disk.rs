@@ -37,7 +37,7 @@ type Entries = AdaptiveCache<Key, Entry>;
 
 /// Identifies a request. Its repeated reads of a block count as one use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ReaderId(u64);
+pub struct ReaderId(u64);
 
 #[derive(Clone, Copy)]
 struct Entry {
@@ -47,7 +47,7 @@ struct Entry {
 
 /// A cache of blocks in a folder. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct DiskCache(Arc<Shared>);
+pub struct DiskCache(Arc<Shared>);
 
 struct Shared {
     dir: PathBuf,
@@ -72,7 +72,7 @@ struct Waiters {
 }
 
 #[derive(Default)]
-pub(crate) struct DiskCacheStat {
+pub struct DiskCacheStat {
     pub stored: Amount,
     pub capacity: u64,
     pub hits: u64,
@@ -80,7 +80,7 @@ pub(crate) struct DiskCacheStat {
 }
 
 /// The guard of [`DiskCache::expect`].
-pub(crate) struct Expected<'a> {
+pub struct Expected<'a> {
     cache: &'a Shared,
     key: Key,
 }
@@ -99,7 +99,7 @@ impl Drop for Expected<'_> {
 
 impl DiskCache {
     /// A cache of `capacity` bytes in `dir`, which belongs to it alone.
-    pub(crate) fn open(dir: PathBuf, capacity: u64) -> io::Result<Self> {
+    pub fn open(dir: PathBuf, capacity: u64) -> io::Result<Self> {
         match make_dir(&dir) {
             // A node starts on a full disk too.
             Err(error) if error.kind() != io::ErrorKind::StorageFull => return Err(error),
@@ -119,13 +119,13 @@ impl DiskCache {
         })))
     }
 
-    pub(crate) fn reader(&self) -> ReaderId {
+    pub fn reader(&self) -> ReaderId {
         ReaderId(self.0.readers.fetch_add(1, Relaxed))
     }
 
     /// Sends a block that arrives from the network to the cache, in place of the store, while the
     /// guard is held.
-    pub(crate) fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
+    pub fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
         let mut expected = self.0.expected.lock();
         let waiters = expected.entry(key(cid)).or_insert(Waiters {
             first: reader,
@@ -166,7 +166,7 @@ impl DiskCache {
         blocks
     }
 
-    pub(crate) async fn put(&self, block: Block) {
+    pub async fn put(&self, block: Block) {
         self.run(move |cache| cache.write(&block, None)).await;
     }
 
@@ -176,7 +176,7 @@ impl DiskCache {
         self.0.entries().peek(&key(cid)).map(|entry| entry.size)
     }
 
-    pub(crate) async fn get(&self, cid: &Cid, reader: Option<ReaderId>) -> Option<Bytes> {
+    pub async fn get(&self, cid: &Cid, reader: Option<ReaderId>) -> Option<Bytes> {
         let size = self.size(cid).await?;
         let cache = self.0.clone();
         let cid = *cid;
@@ -185,17 +185,17 @@ impl DiskCache {
             .ok()?
     }
 
-    pub(crate) async fn remove(&self, cid: &Cid) {
+    pub async fn remove(&self, cid: &Cid) {
         let key = key(cid);
         self.run(move |cache| cache.remove(&key)).await;
     }
 
-    pub(crate) async fn clear(&self) {
+    pub async fn clear(&self) {
         self.run(|cache| cache.files().iter().for_each(|(key, _)| cache.remove(key)))
             .await;
     }
 
-    pub(crate) async fn stat(&self) -> DiskCacheStat {
+    pub async fn stat(&self) -> DiskCacheStat {
         self.load().await;
         let (blocks, bytes) = self.0.entries().size();
         let hits = self.0.hits.load(Relaxed);
@@ -212,7 +212,7 @@ impl DiskCache {
     }
 
     /// Reads the folder, once.
-    pub(crate) async fn load(&self) {
+    pub async fn load(&self) {
         self.0
             .loaded
             .get_or_init(|| self.run(|cache| drop(cache.entries())))
@@ -319,7 +319,7 @@ impl Shared {
         let was_failing = self.is_failing.swap(written.is_err(), Relaxed);
         if let Err(error) = written {
             if !was_failing {
-                tracing::warn!(
+                warn!(
                     folder = %self.dir.display(),
                     %error,
                     "failed to write to the disk cache"

@@ -12,10 +12,8 @@ use std::hash::Hash;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::arc::AdaptiveCache;
-pub(crate) use self::{
-    disk::{DiskCache, ReaderId},
-    transit::Transit,
-};
+pub use self::disk::{DiskCache, ReaderId};
+pub(crate) use self::transit::Transit;
 
 /// Memory per value beside its own bytes: list and table entries, and the allocation's header.
 const OVERHEAD_BYTES: u64 = 256;

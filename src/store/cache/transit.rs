@@ -28,7 +28,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The in-memory buffer of blocks in transit.
 #[derive(Default)]
-pub(crate) struct Transit {
+pub struct Transit {
     state: Mutex<State>,
     was_used: AtomicBool,
 }
@@ -44,7 +44,7 @@ struct State {
 }
 
 /// The guard of [`Transit::expect`].
-pub(crate) struct Expected<'a> {
+pub struct Expected<'a> {
     transit: &'a Transit,
     hash: Multihash,
 }
@@ -65,7 +65,7 @@ impl Transit {
     }
 
     /// Keeps a block that arrives from the network out of the store, while the guard is held.
-    pub(crate) fn expect(&self, cid: &Cid) -> Expected<'_> {
+    pub fn expect(&self, cid: &Cid) -> Expected<'_> {
         self.was_used.store(true, Relaxed);
         *self.state().expected.entry(*cid.hash()).or_default() += 1;
         Expected {
@@ -75,7 +75,7 @@ impl Transit {
     }
 
     /// Whether any fetched block may have been kept out of the store.
-    pub(crate) fn was_used(&self) -> bool {
+    pub fn was_used(&self) -> bool {
         self.was_used.load(Relaxed)
     }
 
@@ -105,7 +105,7 @@ impl Transit {
         });
     }
 
-    pub(crate) fn get(&self, cid: &Cid) -> Option<Bytes> {
+    pub fn get(&self, cid: &Cid) -> Option<Bytes> {
         if !self.was_used() {
             return None;
         }
@@ -113,27 +113,27 @@ impl Transit {
     }
 
     /// Whether the block is here, and has no links.
-    pub(crate) fn has_leaf(&self, cid: &Cid) -> bool {
+    pub fn has_leaf(&self, cid: &Cid) -> bool {
         let state = self.state();
         state.unread.blocks.contains(cid.hash()) || state.read.blocks.contains(cid.hash())
     }
 
     /// Marks a leaf as read, which frees capacity for further leaves that are fetched ahead.
-    pub(crate) fn mark_read(&self, cid: &Cid) {
+    pub fn mark_read(&self, cid: &Cid) {
         let mut state = self.state();
         if let Some(bytes) = state.unread.remove(cid.hash()) {
             state.read.put(*cid.hash(), bytes);
         }
     }
 
-    pub(crate) fn remove(&self, cid: &Cid) {
+    pub fn remove(&self, cid: &Cid) {
         let mut state = self.state();
         state.unread.remove(cid.hash());
         state.read.remove(cid.hash());
         state.branches.remove(cid.hash());
     }
 
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         let mut state = self.state();
         let expected = std::mem::take(&mut state.expected);
         *state = State {
@@ -142,7 +142,7 @@ impl Transit {
         };
     }
 
-    pub(crate) fn clear_if_idle(&self) {
+    pub fn clear_if_idle(&self) {
         let is_idle = self
             .state()
             .last_arrival

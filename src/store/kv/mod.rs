@@ -13,10 +13,10 @@ mod sled;
 mod tests;
 mod write_behind;
 
-pub(crate) use self::redb::RedbKv;
+pub use self::redb::RedbKv;
 pub(crate) use self::sled::SledKv;
 pub use memory::MemoryKv;
-pub(crate) use write_behind::WriteBehind;
+pub use write_behind::WriteBehind;
 
 /// Longest table name, in bytes.
 pub const MAX_TABLE_BYTES: usize = 64;
@@ -86,7 +86,7 @@ pub enum Durability {
 
 /// One change of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Op {
+pub enum Op {
     Put {
         table: String,
         key: Vec<u8>,

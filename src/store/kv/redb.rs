@@ -36,7 +36,7 @@ struct View {
 }
 
 /// A redb file, with or without a journal.
-pub(crate) struct RedbKv {
+pub struct RedbKv {
     /// Shared by reads until the next commit: opening a table costs more than a lookup in it.
     /// Dropped before `db`.
     view: Mutex<Option<View>>,
@@ -87,7 +87,7 @@ pub(super) fn was_closed(file: &File) -> bool {
 
 impl RedbKv {
     /// Opens or creates the file at `path`, with a page cache of `cache_bytes`.
-    pub(crate) fn open(
+    pub fn open(
         path: &Path,
         cache_bytes: usize,
         lock: Option<Arc<Lock>>,
@@ -214,7 +214,7 @@ impl RedbKv {
             return Ok(());
         };
 
-        tracing::warn!(
+        warn!(
             %error,
             file = %self.path.display(),
             "failed to write the journal; committing to redb directly"

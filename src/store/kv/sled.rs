@@ -155,7 +155,7 @@ impl SledKv {
         let marker = dir.with_extension("opening");
         let mut opened = Ok(());
         if marker.exists() {
-            tracing::warn!(
+            warn!(
                 dir = %dir.display(),
                 "the last start failed to open the sled folder; rebuilding it"
             );
@@ -236,7 +236,7 @@ impl SledKv {
 }
 
 fn rebuild(dir: &Path, cache_bytes: u64, reason: &str) -> Result<sled::Db, SledError> {
-    tracing::warn!(
+    warn!(
         dir = %dir.display(),
         reason,
         "the sled folder is damaged; moving it aside and rebuilding it"
@@ -250,7 +250,7 @@ fn unavailable(dir: &Path, error: &SledError) -> SledState {
         SledError::Damaged(reason) => reason.clone(),
         SledError::Io(e) => e.to_string(),
     };
-    tracing::warn!(
+    warn!(
         dir = %dir.display(),
         reason,
         "the sled folder is unavailable; peer data is not stored until it can be reopened"

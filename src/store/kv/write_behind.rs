@@ -171,14 +171,14 @@ impl Shared {
 }
 
 /// A redb file with two buffers.
-pub(crate) struct WriteBehind {
+pub struct WriteBehind {
     shared: Arc<Shared>,
     buffer_bytes: usize,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl WriteBehind {
-    pub(crate) fn new(redb: RedbKv, buffer_bytes: usize) -> Self {
+    pub fn new(redb: RedbKv, buffer_bytes: usize) -> Self {
         let shared = Arc::new(Shared {
             redb,
             buffers: RwLock::default(),
@@ -206,7 +206,7 @@ impl WriteBehind {
         let shared = self.shared.clone();
         let write = move || {
             if let Err(error) = shared.write_sealed(&shared.write_lock()) {
-                tracing::error!(
+                error!(
                     %error,
                     "failed to write buffered commits; check the disk and its free space"
                 );
@@ -225,7 +225,7 @@ impl Drop for WriteBehind {
     fn drop(&mut self) {
         drop(self.join_writer());
         if let Err(error) = self.shared.drain() {
-            tracing::warn!(
+            warn!(
                 %error,
                 "failed to write buffered commits on closing; they are lost, as in a crash"
             );

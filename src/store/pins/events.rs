@@ -9,7 +9,7 @@ use crate::base::Cid;
 const EVENT_BACKLOG: usize = 4_096;
 
 #[derive(Clone, Debug)]
-pub(crate) enum PinEvent {
+pub enum PinEvent {
     /// A pin was added, or got a new name or kind.
     Added(Pin),
     Removed(Cid),
@@ -40,7 +40,8 @@ impl PinEvent {
 }
 
 impl Pins {
-    pub(crate) fn subscribe(&self) -> broadcast::Receiver<PinEvent> {
+    #[doc(hidden)]
+    pub fn subscribe(&self) -> broadcast::Receiver<PinEvent> {
         self.group
             .events
             .get_or_init(|| broadcast::Sender::new(EVENT_BACKLOG))

@@ -31,7 +31,7 @@ const HISTORY_TABLE: &str = "root_lists";
 const HISTORY_KEY: &[u8] = b"history";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum RootList {
+pub enum RootList {
     /// Roots that users added, fetched or unpinned. Nothing below them is reclaimed.
     Own,
     /// Roots that the cluster fetched or that were handed over to it. Their blocks are reclaimed
@@ -57,7 +57,7 @@ impl RootList {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RootState {
+pub enum RootState {
     Normal,
     /// An upload whose pin the cluster has not acknowledged yet.
     Proposed,
@@ -69,7 +69,7 @@ pub(crate) enum RootState {
 
 /// A row of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ListedRoot {
+pub struct ListedRoot {
     pub root: Cid,
     pub state: RootState,
     pub since_ms: u64,
@@ -88,7 +88,7 @@ impl ListedRoot {
     }
 
     /// The time since the root was listed; 0 if the clock was set back.
-    pub(crate) fn age_ms(&self) -> u64 {
+    pub fn age_ms(&self) -> u64 {
         time::unix_ms().saturating_sub(self.since_ms)
     }
 }
@@ -119,7 +119,8 @@ impl Lists {
 
 impl Pins {
     /// Lists a stored root. Durable after [`Pins::save_lists`], which a daemon calls every second.
-    pub(crate) async fn list_root(
+    #[doc(hidden)]
+    pub async fn list_root(
         &self,
         list: RootList,
         root: Cid,
@@ -143,7 +144,8 @@ impl Pins {
     /// Durably lists a root as released before its block is stored. After a crash, a block that no
     /// row leads to would keep everything that it links to. The caller lists it again afterwards,
     /// as rows without a block are pruned.
-    pub(crate) async fn release_ahead(&self, root: Cid) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn release_ahead(&self, root: Cid) -> Result<(), StoreError> {
         if self.is_listed(RootList::Released, &root)? {
             return Ok(());
         }
@@ -154,7 +156,8 @@ impl Pins {
     }
 
     /// Unlists a root that the cluster now holds here. Its release lists it again.
-    pub(crate) fn unlist_copy(&self, root: Cid) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn unlist_copy(&self, root: Cid) -> Result<(), StoreError> {
         // The row of a pinned upload tells `unpin` that it was given to the cluster.
         if self.get(&root)?.is_none() {
             self.lists
@@ -167,21 +170,25 @@ impl Pins {
         Ok(())
     }
 
-    pub(crate) fn has_unsaved_lists(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_unsaved_lists(&self) -> bool {
         !self.lists.pending().is_empty()
     }
 
-    pub(crate) async fn save_lists(&self) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn save_lists(&self) -> Result<(), StoreError> {
         self.change_lists(|_| Ok(())).await
     }
 
     /// A number that rises whenever more blocks may have become reclaimable.
-    pub(crate) fn releases(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn releases(&self) -> u64 {
         self.lists.releases.load(Ordering::Relaxed)
     }
 
     /// Whether a list has no saved row.
-    pub(crate) fn is_list_empty(&self, list: RootList) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn is_list_empty(&self, list: RootList) -> Result<bool, StoreError> {
         Ok(self
             .state
             .scan(list.table(), Bound::Unbounded, Bound::Unbounded, 1)?
@@ -189,12 +196,14 @@ impl Pins {
     }
 
     /// Whether a list has a saved row of `root`.
-    pub(crate) fn is_listed(&self, list: RootList, root: &Cid) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn is_listed(&self, list: RootList, root: &Cid) -> Result<bool, StoreError> {
         Ok(self.state.get(list.table(), &root.to_bytes())?.is_some())
     }
 
     /// Whether `root` is released as a [`RootState::Leftover`], in a saved or a pending row.
-    pub(crate) fn is_leftover(&self, root: &Cid) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn is_leftover(&self, root: &Cid) -> Result<bool, StoreError> {
         if let Some(pending) = self.lists.pending().get(&(RootList::Released, *root)) {
             return Ok(pending.is_some_and(|row| row.state == RootState::Leftover));
         }
@@ -210,12 +219,14 @@ impl Pins {
     }
 
     /// Whether this node follows a cluster, or has released anything since its start.
-    pub(crate) fn may_reclaim(&self) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn may_reclaim(&self) -> Result<bool, StoreError> {
         Ok(self.releases() > 0 || self.history()?.is_some())
     }
 
     /// Saves the pending rows, and returns all rows of a list.
-    pub(crate) async fn listed(&self, list: RootList) -> Result<Vec<ListedRoot>, StoreError> {
+    #[doc(hidden)]
+    pub async fn listed(&self, list: RootList) -> Result<Vec<ListedRoot>, StoreError> {
         self.save_lists().await?;
 
         let state = Arc::clone(&self.state);
@@ -229,11 +240,8 @@ impl Pins {
     }
 
     /// Removes these rows, except those that have changed since they were read.
-    pub(crate) async fn unlist(
-        &self,
-        list: RootList,
-        rows: &[ListedRoot],
-    ) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn unlist(&self, list: RootList, rows: &[ListedRoot]) -> Result<(), StoreError> {
         self.change_unchanged(list, rows, move |tx, root| {
             tx.delete(list.table(), root.to_bytes())
         })
@@ -241,7 +249,8 @@ impl Pins {
     }
 
     /// Ends the holds of `owner`, and lists their roots as released in the same commit.
-    pub(crate) async fn release_and_reclaim(&self, owner: &Owner) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn release_and_reclaim(&self, owner: &Owner) -> Result<(), StoreError> {
         let from = hold_key(&owner.key(), b"");
         let to = [owner.key().as_bytes(), &[1]].concat();
 
@@ -269,7 +278,8 @@ impl Pins {
     }
 
     /// Makes users' uploads reclaimable, as the cluster keeps them below another root.
-    pub(crate) async fn hand_over(&self, roots: Vec<Cid>) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn hand_over(&self, roots: Vec<Cid>) -> Result<(), StoreError> {
         self.change_lists(move |tx| {
             roots.into_iter().for_each(|root| hand_over_in(tx, root));
             Ok(())
@@ -278,7 +288,8 @@ impl Pins {
     }
 
     /// Holds roots whose pins are about to be proposed. The caller has guards on them.
-    pub(crate) async fn hold_uploads(&self, roots: &[Cid]) -> Result<Vec<ListedRoot>, StoreError> {
+    #[doc(hidden)]
+    pub async fn hold_uploads(&self, roots: &[Cid]) -> Result<Vec<ListedRoot>, StoreError> {
         let rows: Vec<_> = roots
             .iter()
             .map(|root| ListedRoot::new(*root, RootState::Proposed))
@@ -296,7 +307,8 @@ impl Pins {
 
     /// Records that the cluster has the pins of these uploads. From now on they are not the user's
     /// own.
-    pub(crate) async fn confirm_uploads(&self, rows: &[ListedRoot]) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn confirm_uploads(&self, rows: &[ListedRoot]) -> Result<(), StoreError> {
         self.change_unchanged(RootList::Uploads, rows, |tx, root| {
             hand_over_in(tx, root);
             put(
@@ -309,7 +321,8 @@ impl Pins {
     }
 
     /// Ends the holds of uploads. An upload that was only proposed stays the user's own.
-    pub(crate) async fn release_uploads(&self, rows: Vec<ListedRoot>) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn release_uploads(&self, rows: Vec<ListedRoot>) -> Result<(), StoreError> {
         let count = rows.len() as u64;
         let (proposed, confirmed): (Vec<_>, Vec<_>) = rows
             .into_iter()
@@ -336,7 +349,8 @@ impl Pins {
 
     /// The name of the cluster's log under which this node got its content; `None` outside a
     /// cluster.
-    pub(crate) fn history(&self) -> Result<Option<String>, StoreError> {
+    #[doc(hidden)]
+    pub fn history(&self) -> Result<Option<String>, StoreError> {
         let stored = self.state.get(HISTORY_TABLE, HISTORY_KEY)?;
         stored
             .map(|bytes| String::from_utf8(bytes).map_err(damaged))
@@ -345,7 +359,8 @@ impl Pins {
 
     /// Stores the name of the cluster's log. If the name has changed, all content of the cluster
     /// becomes [`RootList::Inherited`]. The name is written last, so that a crash repeats the work.
-    pub(crate) async fn adopt_history(
+    #[doc(hidden)]
+    pub async fn adopt_history(
         &self,
         history: Option<String>,
         was_restored: bool,

@@ -13,12 +13,10 @@ use std::{ops::Bound, sync::Arc};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::lists::{ListedRoot, RootList, RootState};
+pub use self::events::PinEvent;
+pub use self::lists::{ListedRoot, RootList, RootState};
+pub use self::owner::{Hold, Owner, OwnerKind, same_root};
 pub use self::temporary::TemporaryPin;
-pub(crate) use self::{
-    events::PinEvent,
-    owner::{Hold, Owner, OwnerKind, same_root},
-};
 use self::{
     group_commit::{GroupCommit, Transaction},
     temporary::TemporaryPins,
@@ -56,7 +54,7 @@ pub const MAX_OWNER_BYTES: usize = 255;
 const MAX_RECORD_BYTES: usize = 4096;
 
 /// The hold of a running operation, which ends when the guard is dropped.
-pub(crate) type HoldGuard = TemporaryPin;
+pub type HoldGuard = TemporaryPin;
 
 const PINS: &str = "pins";
 const HOLDS: &str = "holds";
@@ -253,12 +251,14 @@ impl Pins {
     }
 
     /// Stores a hold on a DAG whose blocks are durable.
-    pub(crate) async fn hold_for(&self, owner: &Owner, cid: &Cid) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn hold_for(&self, owner: &Owner, cid: &Cid) -> Result<(), StoreError> {
         self.hold_instead(owner, cid, None).await
     }
 
     /// As [`Pins::hold_for`]; the same commit removes all holds of `former`, another owner.
-    pub(crate) async fn hold_instead(
+    #[doc(hidden)]
+    pub async fn hold_instead(
         &self,
         owner: &Owner,
         cid: &Cid,
@@ -287,7 +287,8 @@ impl Pins {
     }
 
     /// Whether `owner` holds `cid`.
-    pub(crate) fn is_held(&self, owner: &Owner, cid: &Cid) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn is_held(&self, owner: &Owner, cid: &Cid) -> Result<bool, StoreError> {
         Ok(self
             .state
             .get(HOLDS, &hold_key(&owner.key(), &cid.to_bytes()))?
@@ -300,13 +301,15 @@ impl Pins {
     }
 
     /// As [`Pins::release`].
-    pub(crate) async fn release_for(&self, owner: &Owner) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn release_for(&self, owner: &Owner) -> Result<(), StoreError> {
         let owner = owner.key();
         self.group.change(move |tx| release_in(tx, &owner)).await
     }
 
     /// Replaces the holds of a kind by recursive pins. An existing pin keeps its name.
-    pub(crate) async fn pin_holds(&self, kind: OwnerKind) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub async fn pin_holds(&self, kind: OwnerKind) -> Result<(), StoreError> {
         /// Number of changes that share a sync.
         const BATCH: usize = 256;
 
@@ -335,13 +338,15 @@ impl Pins {
     }
 
     /// The stored holds of a kind that has a prefix, ordered by owner.
-    pub(crate) fn holds_of(&self, kind: OwnerKind) -> Result<Vec<Hold>, StoreError> {
+    #[doc(hidden)]
+    pub fn holds_of(&self, kind: OwnerKind) -> Result<Vec<Hold>, StoreError> {
         self.holds_after(Some(kind), None, usize::MAX)
     }
 
     /// At most `limit` stored holds that follow `after`, of one kind or of all. Users' pins are not
     /// included.
-    pub(crate) fn holds_after(
+    #[doc(hidden)]
+    pub fn holds_after(
         &self,
         kind: Option<OwnerKind>,
         after: Option<&Hold>,

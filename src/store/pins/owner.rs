@@ -7,7 +7,7 @@ use crate::base::Cid;
 
 /// The reasons for which a node keeps content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum OwnerKind {
+pub enum OwnerKind {
     /// A user's pin, by its name if it has one.
     Pin,
     /// A standalone node's requests of the Pinning Service API, by their CID.
@@ -49,7 +49,7 @@ impl OwnerKind {
     ];
 
     /// The start of the stored keys of this kind.
-    pub(crate) const fn prefix(self) -> &'static str {
+    pub const fn prefix(self) -> &'static str {
         match self {
             OwnerKind::Request => "pinning:",
             // Users of the library may have stored plainer prefixes, such as `version:`.
@@ -65,7 +65,7 @@ impl OwnerKind {
     }
 
     /// The kind's name in JSON.
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             OwnerKind::Pin => "pin",
             OwnerKind::Request => "pinning_request",
@@ -83,7 +83,7 @@ impl OwnerKind {
     }
 
     /// Whether all blocks are stored before such a hold is made, so that a missing one is a loss.
-    pub(crate) fn is_complete(self) -> bool {
+    pub fn is_complete(self) -> bool {
         !matches!(
             self,
             OwnerKind::Upload | OwnerKind::Recovery | OwnerKind::Files | OwnerKind::Operation
@@ -92,12 +92,12 @@ impl OwnerKind {
 
     /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover
     /// these holds.
-    pub(crate) fn is_promise(self) -> bool {
+    pub fn is_promise(self) -> bool {
         self.is_complete() && !self.is_transient()
     }
 
     /// Whether an export preserves the owner. An import turns the other promised holds into pins.
-    pub(crate) fn is_exported(self) -> bool {
+    pub fn is_exported(self) -> bool {
         matches!(
             self,
             OwnerKind::Request | OwnerKind::Version | OwnerKind::Library
@@ -105,7 +105,7 @@ impl OwnerKind {
     }
 
     /// Whether such a hold ends with the work that made it.
-    pub(crate) fn is_transient(self) -> bool {
+    pub fn is_transient(self) -> bool {
         matches!(
             self,
             OwnerKind::Attempt | OwnerKind::LocalResult | OwnerKind::Operation
@@ -115,14 +115,14 @@ impl OwnerKind {
 
 /// The owner of a hold.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Owner {
+pub struct Owner {
     pub kind: OwnerKind,
     /// Tells the owners of one kind apart; it may be empty.
     pub name: String,
 }
 
 impl Owner {
-    pub(crate) fn new(kind: OwnerKind, name: impl ToString) -> Owner {
+    pub fn new(kind: OwnerKind, name: impl ToString) -> Owner {
         Owner {
             kind,
             name: name.to_string(),
@@ -130,17 +130,17 @@ impl Owner {
     }
 
     /// The one owner of [`OwnerKind::Recovery`].
-    pub(crate) fn recovery() -> Owner {
+    pub fn recovery() -> Owner {
         Owner::new(OwnerKind::Recovery, "")
     }
 
     /// The owner's text in the table of holds, which the public calls take too.
-    pub(crate) fn key(&self) -> String {
+    pub fn key(&self) -> String {
         format!("{}{}", self.kind.prefix(), self.name)
     }
 
     /// The reverse of [`Owner::key`].
-    pub(crate) fn from_key(key: &str) -> Owner {
+    pub fn from_key(key: &str) -> Owner {
         OwnerKind::PREFIXED
             .iter()
             .copied()
@@ -150,7 +150,7 @@ impl Owner {
 
     /// The name of the pin that replaces this owner's hold where the owner is absent: in an export,
     /// in a tier's list of pins, and after the node has left its cluster.
-    pub(crate) fn pin_name(&self) -> Option<String> {
+    pub fn pin_name(&self) -> Option<String> {
         let name = match self.kind {
             OwnerKind::ClusterCopy | OwnerKind::TaskResult => "cluster",
             OwnerKind::Request => "pinning",
@@ -174,7 +174,7 @@ impl fmt::Display for Owner {
 
 /// A root that garbage collection keeps for an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Hold {
+pub struct Hold {
     pub owner: Owner,
     pub root: Cid,
     /// Only a user's pin can be direct.
@@ -183,7 +183,7 @@ pub(crate) struct Hold {
 
 impl Hold {
     /// A hold on `root` and everything below it.
-    pub(crate) fn new(owner: Owner, root: Cid) -> Hold {
+    pub fn new(owner: Owner, root: Cid) -> Hold {
         Hold {
             owner,
             root,
@@ -192,7 +192,7 @@ impl Hold {
     }
 
     /// See [`Owner::pin_name`].
-    pub(crate) fn to_pin(&self) -> Pin {
+    pub fn to_pin(&self) -> Pin {
         Pin {
             cid: self.root,
             kind: self.scope,
@@ -216,7 +216,7 @@ impl From<Pin> for Hold {
 }
 
 /// Whether two CIDs name the same DAG, whatever their versions.
-pub(crate) fn same_root(a: &Cid, b: &Cid) -> bool {
+pub fn same_root(a: &Cid, b: &Cid) -> bool {
     a.codec() == b.codec() && a.hash() == b.hash()
 }
 

@@ -75,7 +75,7 @@ pub struct Wal {
 }
 
 /// A handle that shows whether a log is still open, without keeping it open.
-pub(crate) struct WeakWal(Weak<Inner>);
+pub struct WeakWal(Weak<Inner>);
 
 impl WeakWal {
     pub(crate) fn is_open(&self) -> bool {
@@ -106,7 +106,7 @@ impl Drop for Inner {
 impl Wal {
     /// Opens or creates the log in `dir`. A torn tail is cut off; other damage is
     /// [`StoreError::Damaged`], and leaves the files unchanged.
-    pub(crate) fn open(
+    pub fn open(
         dir: &Path,
         segment_bytes: u32,
         lock: Option<Arc<Lock>>,

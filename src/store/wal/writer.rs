@@ -184,7 +184,7 @@ impl Writer {
                 .open(&path)
                 .map_err(&io)?;
             if scanned.torn {
-                tracing::warn!(
+                warn!(
                     segment,
                     offset = scanned.end,
                     "the log ends in a torn write; discarding that write"
@@ -270,7 +270,7 @@ impl Writer {
                         item.finish(Ok(()));
                     }
                     if let Err(e) = purged {
-                        tracing::warn!(error = %e, "failed to remove an obsolete log segment");
+                        warn!(error = %e, "failed to remove an obsolete log segment");
                     }
                 }
                 Err(error) => return poison(shared, items, &error),
@@ -524,7 +524,7 @@ fn next_group(shared: &Shared) -> Option<(Vec<QueuedWrite>, Option<Vec<u8>>)> {
 /// Stops the log after the write of `items` has failed: they, and all queued and later writes, get
 /// the error.
 fn poison(shared: &Shared, items: Vec<QueuedWrite>, error: &io::Error) {
-    tracing::error!(%error, "failed to write the Raft log; it accepts no more writes");
+    error!(%error, "failed to write the Raft log; it accepts no more writes");
     let text = format!(
         "failed to write the Raft log: {error}; check the disk and its free space, then restart"
     );

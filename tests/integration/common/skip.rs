@@ -1,22 +1,10 @@
 //! Checks for what a test needs from the machine, and notices about skipped or repeated checks.
 
-use std::io::Write;
-
 use landlock::{AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
+pub use test_support::loudly;
 
 /// The system's Python, which is visible inside the sandbox.
 pub const PYTHON: &str = "/usr/bin/python3";
-
-/// Prints a notice that shows even if the test passes, by bypassing the capture of `cargo test`.
-pub fn loudly(text: &str) {
-    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of
-    // it.
-    let line = format!(
-        "\nLOUD  {}: {text}\n",
-        std::thread::current().name().unwrap_or("a test")
-    );
-    let _ = std::io::stderr().write_all(line.as_bytes());
-}
 
 /// Whether [`PYTHON`] exists; prints a notice if not.
 pub fn has_python() -> bool {

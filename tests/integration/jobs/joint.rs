@@ -22,6 +22,7 @@ fn world() -> World {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn chunks_share_tasks_and_another_member_reuses_each() {
     let world = world();
     let master = world.master();

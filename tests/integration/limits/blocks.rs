@@ -95,6 +95,7 @@ fn codecs(daemon: &Watched) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn every_codec_bears_its_largest_block() {
     let daemon = Watched::start();
     for codec in codecs(&daemon) {
@@ -109,6 +110,7 @@ fn every_codec_bears_its_largest_block() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn every_codec_bears_the_largest_input_of_dag_put() {
     let daemon = Watched::start();
     for codec in codecs(&daemon) {

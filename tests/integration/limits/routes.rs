@@ -248,6 +248,7 @@ fn master() -> Watched {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn every_route_of_the_api_bears_its_largest_input() {
     let daemon = master();
     // The Pinning Service API needs a token on loopback too.
@@ -282,6 +283,7 @@ fn every_route_of_the_api_bears_its_largest_input() {
 
 /// Input whose cost depends on its meaning, which no schema tells.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn costly_options_leave_the_daemon_responsive() {
     let daemon = master();
     let job = json!({"kind": "hash", "over": EMPTY_DIR, "glob": ["*a?".repeat(80_000)]});
@@ -302,6 +304,7 @@ fn costly_options_leave_the_daemon_responsive() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn matching_costly_patterns_leaves_the_daemon_responsive() {
     let daemon = Watched::start();
     let folder = tempfile::tempdir().unwrap();
@@ -350,6 +353,7 @@ fn send_longest_lists(leave: Leave) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn work_on_the_longest_lists_ends_when_the_client_leaves() {
     send_longest_lists(Leave::After(0.5));
 }

@@ -362,6 +362,7 @@ fn an_interrupted_push_leaves_no_version_and_no_hold() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_worker_returns_what_a_restored_cluster_has_lost() {
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");

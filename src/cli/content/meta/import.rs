@@ -128,7 +128,7 @@ pub async fn store(
     client: &Client,
 ) -> Result<MetaImported, Failure> {
     let mut in_flight = FuturesOrdered::new();
-    let mut total = 0;
+    let mut total = MetaImported::default();
     let mut batch = Vec::new();
     let mut batch_bytes = 0;
     let mut read_error = None;
@@ -150,7 +150,7 @@ pub async fn store(
         if in_flight.len() == CONCURRENT_REQUESTS
             && let Some(stored) = in_flight.next().await
         {
-            total += stored?.imported;
+            total.imported += stored?.imported;
         }
         batch_bytes += bytes;
         batch.push(record);
@@ -160,14 +160,14 @@ pub async fn store(
         in_flight.push_back(send(client, batch));
     }
     while let Some(stored) = in_flight.next().await {
-        total += stored?.imported;
+        total.imported += stored?.imported;
     }
 
     match read_error {
         Some(reason) => Err(Failure::new(format!(
             "{reason}; imported the {} before it",
-            plural(total, "record")
+            plural(total.imported, "record")
         ))),
-        None => Ok(MetaImported { imported: total }),
+        None => Ok(total),
     }
 }

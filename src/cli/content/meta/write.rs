@@ -69,21 +69,18 @@ fn property(text: &str) -> Result<(String, Property), String> {
 }
 
 pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<(), Failure> {
-    let record = MetaRecord {
-        cid: args.cid,
-        name: args.name,
-        title: args.title,
-        description: args.description,
-        creator: args.creator,
-        media_type: args.media_type,
-        size: args.size,
-        tags: args.tags.into_iter().collect(),
-        derived_from: args.derived_from,
-        locations: args.locations.into_iter().collect(),
-        properties: args.properties.into_iter().collect(),
-        author: None,
-        time: None,
-    };
+    let mut record = MetaRecord::default();
+    record.cid = args.cid;
+    record.name = args.name;
+    record.title = args.title;
+    record.description = args.description;
+    record.creator = args.creator;
+    record.media_type = args.media_type;
+    record.size = args.size;
+    record.tags = args.tags.into_iter().collect();
+    record.derived_from = args.derived_from;
+    record.locations = args.locations.into_iter().collect();
+    record.properties = args.properties.into_iter().collect();
     let request = MetaRecords {
         records: vec![record],
     };
@@ -116,13 +113,11 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
             .unwrap_or_default();
 
         own.tags.extend(tags);
-        records.push(MetaRecord {
-            cid,
-            name: own.name.or(name),
-            title: title.or(own.title),
-            size,
-            ..own
-        });
+        own.cid = cid;
+        own.name = own.name.or(name);
+        own.title = title.or(own.title);
+        own.size = size;
+        records.push(own);
     }
 
     store(records.into_iter().map(Ok), client).await.map(drop)

@@ -100,7 +100,7 @@ impl Remote {
         };
 
         if since.elapsed() >= retry_timeout {
-            tracing::warn!(
+            warn!(
                 "{}",
                 printable(&format!("failed to read {address}: {error}"))
             );

@@ -135,7 +135,7 @@ impl Joiner {
             State::New | State::Joined => false,
         };
         if !was_logged_recently {
-            tracing::warn!("{reason}; trying again");
+            warn!("{reason}; trying again");
             node.online()?
                 .cluster
                 .explain_absence(format!("it is still trying to join ({reason})"));

@@ -52,7 +52,7 @@ pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> R
         }
     });
     if let Err(error) = saved {
-        tracing::warn!(
+        warn!(
             %error,
             "failed to write launch.json; `ipfs-kit config` needs `--config` to find these settings"
         );

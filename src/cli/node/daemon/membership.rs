@@ -92,7 +92,7 @@ impl Membership {
             if let Err(error) = options.secrets()
                 && (cluster.membership().is_some() || !self.enrols)
             {
-                tracing::warn!("{error}");
+                warn!("{error}");
             }
             self.enrolment = Some(cluster.enrolment(options)?);
         }

@@ -90,7 +90,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
             .await
             .unwrap_or(Ok(()));
 
-        tracing::info!(requests = serving.in_flight(), "stopping");
+        info!(requests = serving.in_flight(), "stopping");
         supervision::stopping(&serving);
         tokio::select! {
             () = serving.drain() => {}

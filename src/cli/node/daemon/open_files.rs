@@ -39,7 +39,7 @@ pub fn raise_limit(config: &Config) {
     let limit = if raised { wanted } else { soft };
     let needed = u64::from(config.limits.connections) + RESERVED_FILES;
     if limit < needed {
-        tracing::warn!(
+        warn!(
             "this process may open only {limit} files, but may need {needed}; lower \
              `swarm.connections`, or raise the limit (`ulimit -n`, or LimitNOFILE in systemd)"
         );

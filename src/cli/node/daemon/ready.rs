@@ -80,6 +80,6 @@ pub(super) fn print(node: &Node, api: &Multiaddr, gateway: Option<String>, conte
     if let Err(failure) = context.show(&output, || output.text()) {
         // The daemon serves even when standard output is closed.
         let why = failure.text().unwrap_or("the pipe is closed");
-        tracing::warn!(why, "failed to write to standard output");
+        warn!(why, "failed to write to standard output");
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Fa
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
 
-    tracing::info!(%address, "serving /health, /ready, /settled and /metrics");
+    info!(%address, "serving /health, /ready, /settled and /metrics");
     monitor::serve(listener, node, serving);
     Ok(())
 }
@@ -56,6 +56,6 @@ pub(super) fn stopping(serving: &Serving) {
 
 fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "failed to notify the service manager at NOTIFY_SOCKET");
+        warn!(%error, "failed to notify the service manager at NOTIFY_SOCKET");
     }
 }

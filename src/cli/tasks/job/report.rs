@@ -28,6 +28,7 @@ impl Reporter {
             ended,
             seconds_left,
             waiting,
+            ..
         } = progress;
 
         if stage > self.stage.max(1) {

@@ -155,40 +155,31 @@ impl RunArgs {
             )));
         }
 
-        let file = match &self.file {
+        let mut job = match &self.file {
             Some(path) => files::read(path)?,
             None => Job::default(),
         };
-        let mut job = Job {
-            kind: self.kind.unwrap_or(file.kind),
-            over: self.over.unwrap_or(file.over),
-            with: file.with.into_iter().chain(self.with).collect(),
-            chunk: self.chunk.or(file.chunk),
-            parallel: self.parallel.or(file.parallel),
-            then: [file.then, self.then].concat(),
-            params: file
-                .params
-                .into_iter()
-                .chain(with_needs(self.params, &self.needs))
-                .collect(),
-            priority: self.priority.unwrap_or(file.priority),
-            name: self.name.or(file.name),
-            program: self.program.or(file.program),
-            reduce: self.reduce.or(file.reduce),
-            glob: if self.glob.is_empty() {
-                file.glob
-            } else {
-                self.glob
-            },
-            each: self.each || file.each,
-            reuse: self.reuse.or(file.reuse),
-            retries: self.retries.unwrap_or(file.retries),
-            refresh: self.refresh || file.refresh,
-            push: self.push.or(file.push),
-            sources: file.sources,
-            stages: file.stages,
-            is_unpinned: false,
-        };
+
+        job.kind = self.kind.unwrap_or(job.kind);
+        job.over = self.over.unwrap_or(job.over);
+        job.with.extend(self.with);
+        job.chunk = self.chunk.or(job.chunk);
+        job.parallel = self.parallel.or(job.parallel);
+        job.then.extend(self.then);
+        job.params.extend(with_needs(self.params, &self.needs));
+        job.priority = self.priority.unwrap_or(job.priority);
+        job.name = self.name.or(job.name);
+        job.program = self.program.or(job.program);
+        job.reduce = self.reduce.or(job.reduce);
+        if !self.glob.is_empty() {
+            job.glob = self.glob;
+        }
+        job.each |= self.each;
+        job.reuse = self.reuse.or(job.reuse);
+        job.retries = self.retries.unwrap_or(job.retries);
+        job.refresh |= self.refresh;
+        job.push = self.push.or(job.push);
+        job.is_unpinned = false;
 
         let checked = match job.expand_programs() {
             Ok(()) => job.check().await,
@@ -375,6 +366,7 @@ async fn foreground(
                     reporter.show(context, line, now);
                 }
                 Some(JobEvent::Done(output)) => return Ok(output),
+                Some(_) => {}
                 None => {
                     return Err(Failure::new(
                         "the daemon closed the connection before the job finished; see its log",

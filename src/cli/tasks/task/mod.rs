@@ -195,15 +195,13 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
                 Some(input) => Some(cid_of(client, context, input).await?),
                 None => None,
             };
-            let order = TaskOrder {
-                kind,
-                input,
-                params,
-                direct,
-                timeout_ms,
-                priority,
-                wait_ms: None,
-            };
+            let mut order = TaskOrder::default();
+            order.kind = kind;
+            order.input = input;
+            order.params = params;
+            order.direct = direct;
+            order.timeout_ms = timeout_ms;
+            order.priority = priority;
 
             let mut task = with_waiting_line(
                 context,

@@ -239,7 +239,7 @@ pub async fn follow_log(tracker: Arc<PinTracker>) {
             let raft = tracker.raft.clone();
             match crate::base::spawn_blocking(move || reload(&progress, &raft)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(e)) => return tracing::error!("failed to read the placement of pins: {e}"),
+                Ok(Err(e)) => return error!("failed to read the placement of pins: {e}"),
                 // The node is stopping.
                 Err(_) => return,
             }
@@ -267,7 +267,7 @@ pub async fn follow_log(tracker: Arc<PinTracker>) {
 
         match apply_events(&tracker.progress, tracker.raft.state(), batch) {
             Ok(reload) => stale = reload,
-            Err(e) => return tracing::error!("failed to read the placement of pins: {e}"),
+            Err(e) => return error!("failed to read the placement of pins: {e}"),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Such a pin may link to a block on any member, which cannot see that in its own store. So a member
 //! calls [`ask`] before it deletes. The leader takes the [`uncopied`] pins from the log, and follows
-//! their links in a [`trace`], for which it asks the [`sources`] of each block. While it cannot
+//! their links in a [`mod@trace`], for which it asks the [`sources`] of each block. While it cannot
 //! finish that, nothing is deleted. [`departure`] makes the same check for a whole member.
 
 pub mod departure;
@@ -153,7 +153,7 @@ impl PinTracker {
             if shared.obstacle().is_some()
                 && let Err(error) = self.needed(Vec::new()).await
             {
-                tracing::debug!(%error, "failed to trace the pins without a copy; will retry");
+                debug!(%error, "failed to trace the pins without a copy; will retry");
             }
 
             let mut traced = shared.traced.lock().await;

@@ -21,7 +21,7 @@ impl PinTracker {
         loop {
             let started = time::now();
             if let Err(error) = Box::pin(self.maintain_parts_once()).await {
-                tracing::debug!(%error, "failed to update spread pins; will retry");
+                debug!(%error, "failed to update spread pins; will retry");
             }
             self.raft
                 .next_turn(INTERVAL.max(started.elapsed() * PAUSE_FACTOR))

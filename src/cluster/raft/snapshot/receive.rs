@@ -230,7 +230,7 @@ impl RaftServer {
             // A failed write may have appended a part of the chunk.
             part.keep &= written.is_ok();
             file = self.log_refusal(written)?;
-            tracing::trace!(snapshot_step = "a chunk is written", have = received);
+            trace!(snapshot_step = "a chunk is written", have = received);
         }
 
         let from = path.clone();
@@ -262,7 +262,7 @@ impl RaftServer {
         // The file still has this name only if openraft did not need it. Other transfers will not
         // be resumed.
         if let Err(error) = self.machine.snapshots().partial.clear() {
-            tracing::warn!(%error, "failed to remove partially received snapshots");
+            warn!(%error, "failed to remove partially received snapshots");
         }
         vote
     }

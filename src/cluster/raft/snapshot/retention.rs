@@ -180,7 +180,7 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
         if log.disk_full && interval_ended {
             interval_ended = false;
             if let Err(error) = machine.sync().await {
-                tracing::debug!(%error, "failed to sync the cluster's state to disk");
+                debug!(%error, "failed to sync the cluster's state to disk");
             }
             synced = applied;
         }

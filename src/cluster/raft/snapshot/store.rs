@@ -150,7 +150,7 @@ impl SnapshotStore {
             if path.file_name().is_some_and(|name| name != CURRENT)
                 && let Err(error) = fs::remove_file(&path)
             {
-                tracing::warn!(
+                warn!(
                     %error,
                     file = %path.display(),
                     "failed to remove an incomplete snapshot"
@@ -213,7 +213,7 @@ impl SnapshotStore {
                 );
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
-            tracing::warn!(
+            warn!(
                 damage,
                 file = %file.display(),
                 "the snapshot is unusable, but not needed to start; rebuilding it"
@@ -263,7 +263,7 @@ impl SnapshotStore {
         match &built {
             Ok(_) => {
                 if status.postponed.take().is_some() {
-                    tracing::info!(
+                    info!(
                         folder = %self.folder.display(),
                         "snapshots of the cluster's state can be written again"
                     );
@@ -278,7 +278,7 @@ impl SnapshotStore {
                     .as_ref()
                     .is_none_or(|before| before.reason != reason)
                 {
-                    tracing::warn!(
+                    warn!(
                         %error,
                         folder = %self.folder.display(),
                         "failed to write a snapshot of the cluster's state, so the Raft log cannot \
@@ -309,7 +309,7 @@ impl SnapshotStore {
 
         // The state the snapshot covers becomes durable first: the log behind it may be purged.
         self.kv.sync().map_err(io::Error::other)?;
-        tracing::debug!(snapshot_step = "the state is synced");
+        debug!(snapshot_step = "the state is synced");
 
         let level = StateReader::new(KvTables(self.kv.clone()))
             .level()
@@ -349,7 +349,7 @@ impl SnapshotStore {
 
     /// Replaces the current snapshot durably by a complete file, unless that is not newer.
     pub fn replace_current(&self, from: &Path, meta: &SnapshotMetaOf) -> io::Result<()> {
-        tracing::debug!(snapshot_step = "the file is complete");
+        debug!(snapshot_step = "the file is complete");
         let _file = self.file.lock();
         if self
             .status()
@@ -362,7 +362,7 @@ impl SnapshotStore {
 
         fs::rename(from, self.folder.join(CURRENT))?;
         File::open(&self.folder)?.sync_all()?;
-        tracing::debug!(snapshot_step = "the file is the current one");
+        debug!(snapshot_step = "the file is the current one");
 
         let mut status = self.status();
         status.current = Some(meta.clone());
@@ -409,7 +409,7 @@ impl SnapshotStore {
         let mut status = self.status();
         let damage = describe_damage(error);
         let file = self.folder.join(CURRENT);
-        tracing::warn!(
+        warn!(
             damage,
             file = %file.display(),
             "failed to send the snapshot; rebuilding it from the state"
@@ -527,7 +527,7 @@ impl SnapshotStore {
         if let Some(reason) = refusal
             && status.refused.as_deref() != refusal
         {
-            tracing::warn!(
+            warn!(
                 reason,
                 folder = %self.folder.display(),
                 "refused a snapshot from another master, which will send it again; if the disk is \

@@ -27,8 +27,7 @@ fn same_bytes<T: Stored>(bytes: &[u8]) -> T {
 
 #[tokio::test]
 async fn everything_the_first_release_wrote_is_read_and_written_alike() {
-    let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released/7db4378.tar.xz");
+    let archive = test_support::checkout().join("tests/fixtures/released/7db4378.tar.xz");
     let dir = tempfile::tempdir().unwrap();
     let masters = ["m1", "m2", "m3"];
     let unpacking = Command::new("tar")

@@ -80,7 +80,7 @@ pub(super) fn rows(entry: &Entry) -> Vec<Row> {
 pub struct Catalog<'a>(pub &'a dyn StateRead);
 
 impl<R: StateRead> StateReader<R> {
-    pub(crate) fn catalog(&self) -> Catalog<'_> {
+    pub fn catalog(&self) -> Catalog<'_> {
         Catalog(&self.tables)
     }
 }

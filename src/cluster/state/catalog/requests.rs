@@ -280,7 +280,7 @@ impl Writer<'_, '_> {
 
     /// Returns the requests of a root that has lost blocks to `Pinning`. Only for a node without a
     /// cluster.
-    pub(crate) fn reopen_requests(&mut self, root: &Cid) -> Result<(), StateError> {
+    pub fn reopen_requests(&mut self, root: &Cid) -> Result<(), StateError> {
         let reopen = |entry: &mut Entry| {
             if let Some(request) = &mut entry.request
                 && request.state == RequestState::Pinned

@@ -101,7 +101,7 @@ impl Leader {
                 self.refuse_spec(author, task, kind, &message)
             }
             (None, Ok(_)) => {}
-            (None, Err(e)) => tracing::debug!(%task, "failed to propose a spec: {e}"),
+            (None, Err(e)) => debug!(%task, "failed to propose a spec: {e}"),
         }
     }
 
@@ -153,7 +153,7 @@ impl Leader {
         let replies = match replies {
             Ok(replies) => replies,
             Err(e) => {
-                tracing::debug!("failed to propose assignments: {e}");
+                debug!("failed to propose assignments: {e}");
                 Vec::new()
             }
         };
@@ -162,7 +162,7 @@ impl Leader {
             match replies.get(i) {
                 Some(Reply::Assigned { .. }) => continue,
                 Some(Reply::Refused { message, .. }) => {
-                    tracing::debug!(%task, "an assignment was refused: {message}")
+                    debug!(%task, "an assignment was refused: {message}")
                 }
                 _ => {}
             }

@@ -152,7 +152,7 @@ impl Leader {
         self.start(async move {
             // On an error the task returns when its lease expires, or with the next refill.
             if let Err(e) = assign_and_fail(&raft, task, node, attempt, reason).await {
-                tracing::debug!(%task, "failed to end a task that no member can run: {e}");
+                debug!(%task, "failed to end a task that no member can run: {e}");
             }
             Completion::Refused(task)
         });

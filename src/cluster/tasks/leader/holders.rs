@@ -266,7 +266,7 @@ impl Leader {
 
         let recorded = self.recorded_holders(cid);
         let mut likely = recorded
-            .inspect_err(|e| tracing::error!("failed to read the pins of a task's input: {e}"))
+            .inspect_err(|e| error!("failed to read the pins of a task's input: {e}"))
             .unwrap_or_default();
         let is_recorded = !likely.is_empty();
         if is_recorded {

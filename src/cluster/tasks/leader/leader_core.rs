@@ -270,7 +270,7 @@ impl Leader {
     /// start anew. After an error it is read again when the leadership is next confirmed.
     pub fn reload(&mut self) {
         if let Err(e) = self.read_state() {
-            tracing::error!("failed to read the cluster's state, retrying later: {e}");
+            error!("failed to read the cluster's state, retrying later: {e}");
             self.ready = false;
             self.heartbeats.set_ready(false);
         }
@@ -497,7 +497,7 @@ impl Leader {
         self.members
             .session_opened(node, self.sessions.contains_key(&node), outdated);
         if self.members.takeovers(node) <= Some(1) {
-            tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
+            info!(%node, %peer, %role, capacity, "a member opened a session");
         }
 
         self.close_session(node);
@@ -595,7 +595,7 @@ impl Leader {
                 );
             }
             Ok(_) => {}
-            Err(e) => tracing::error!("failed to read a task: {e}"),
+            Err(e) => error!("failed to read a task: {e}"),
         }
     }
 
@@ -628,7 +628,7 @@ impl Leader {
             Event::MemberChanged { node } => match self.raft.state().member(node) {
                 Ok(Some(member)) => self.watch(&member),
                 Ok(None) => {}
-                Err(e) => tracing::error!("failed to read a member: {e}"),
+                Err(e) => error!("failed to read a member: {e}"),
             },
             Event::MemberRemoved { node, .. } => self.forget_member(node),
             Event::Reloaded => self.reload(),
@@ -680,7 +680,7 @@ impl Leader {
         let record = match self.raft.state().task(&task) {
             Ok(Some(record)) => record,
             Ok(None) => return,
-            Err(e) => return tracing::error!("failed to read a task: {e}"),
+            Err(e) => return error!("failed to read a task: {e}"),
         };
         self.deadlines.remove(&(record.spec.not_after_ms, task));
         self.quota.ended(&record.spec.author);

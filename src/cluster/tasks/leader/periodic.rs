@@ -85,7 +85,7 @@ impl Leader {
         self.close_session(node);
         self.stopped.insert(node);
         let leases = self.returnable(node);
-        tracing::info!(%node, attempts = leases.len(), "a member is stopping; reassigning its tasks");
+        info!(%node, attempts = leases.len(), "a member is stopping; reassigning its tasks");
 
         let commands = leases
             .chunks(MAX_EXPIRE)
@@ -94,7 +94,7 @@ impl Leader {
         let proposal = (!leases.is_empty()).then(|| self.propose(commands));
         self.start(async move {
             if let Some(Err(e)) = OptionFuture::from(proposal).await {
-                tracing::debug!(%node, "failed to reassign the tasks of a stopping member: {e}");
+                debug!(%node, "failed to reassign the tasks of a stopping member: {e}");
             }
             let _ = answer.send(());
             Completion::Returned
@@ -159,7 +159,7 @@ impl Leader {
         }
 
         for (task, fence) in &leases {
-            tracing::info!(%task, %fence, "a lease has expired; reassigning the task");
+            info!(%task, %fence, "a lease has expired; reassigning the task");
         }
         self.expiring = true;
 
@@ -180,7 +180,7 @@ impl Leader {
         let proposal = self.propose(commands);
         self.start(async move {
             if let Err(e) = proposal.await {
-                tracing::debug!("failed to expire leases and tasks: {e}");
+                debug!("failed to expire leases and tasks: {e}");
             }
             Completion::Expired
         });
@@ -199,7 +199,7 @@ impl Leader {
                     Ok(commands) if commands.is_empty() => break,
                     Ok(commands) => commands,
                     Err(e) => {
-                        tracing::error!("failed to read expired records: {e}");
+                        error!("failed to read expired records: {e}");
                         break;
                     }
                 };
@@ -208,7 +208,7 @@ impl Leader {
                     .propose(commands.into_iter().map(Request::once).collect())
                     .await
                 {
-                    tracing::debug!("failed to remove expired records: {e}");
+                    debug!("failed to remove expired records: {e}");
                     break;
                 }
             }

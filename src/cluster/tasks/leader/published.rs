@@ -22,7 +22,7 @@ const MAX_REASON_CHARS: usize = 512;
 impl Leader {
     fn notify(&self, notice: Notice) {
         if self.notices.try_send(notice).is_err() {
-            tracing::debug!("dropped a receipt: the queue is full; its submitter will republish");
+            debug!("dropped a receipt: the queue is full; its submitter will republish");
         }
     }
 
@@ -33,7 +33,7 @@ impl Leader {
 
     /// Tells an author why its spec is not accepted, unless too many were refused lately.
     pub(super) fn refuse_spec(&mut self, author: PeerId, task: TaskId, kind: Kind, reason: &str) {
-        tracing::debug!(%task, "refused a spec: {reason}");
+        debug!(%task, "refused a spec: {reason}");
         let now = boot_ms();
         let message = reason.chars().take(MAX_REASON_CHARS).collect::<String>();
         self.refused_specs.put(task, message.clone());
@@ -78,7 +78,7 @@ impl Leader {
                     self.submit(task, signed.spec, None);
                 }
             },
-            Err(e) => tracing::error!("failed to read a task: {e}"),
+            Err(e) => error!("failed to read a task: {e}"),
         }
     }
 

@@ -277,7 +277,7 @@ impl Leader {
         let record = match self.raft.state().task(&task) {
             Ok(Some(record)) if !record.state.is_final() => record,
             Ok(_) => return,
-            Err(e) => return tracing::error!("failed to read a task: {e}"),
+            Err(e) => return error!("failed to read a task: {e}"),
         };
         self.deadlines.insert((record.spec.not_after_ms, task));
 
@@ -364,7 +364,7 @@ impl Leader {
             Err(e) => Err(e),
         };
         if let Err(e) = filled {
-            tracing::error!("failed to read the pending tasks: {e}");
+            error!("failed to read the pending tasks: {e}");
         }
     }
 

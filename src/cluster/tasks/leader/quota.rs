@@ -66,7 +66,7 @@ impl Leader {
             .and_then(|limit| Ok((limit, state.meta()?.live_tasks)))
         {
             Ok(read) => read,
-            Err(e) => return tracing::error!("failed to count the tasks: {e}"),
+            Err(e) => return error!("failed to count the tasks: {e}"),
         };
         self.quota.limit = Some(limit);
 

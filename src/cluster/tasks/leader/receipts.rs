@@ -44,7 +44,7 @@ async fn run(submitter: Arc<Submitter>, mut queue: mpsc::Receiver<Notice>) {
     let mut due = Vec::new();
     while let count @ 1.. = queue.recv_many(&mut due, MAX_BATCH).await {
         if let Err(e) = publish(&submitter, std::mem::take(&mut due)).await {
-            tracing::debug!("failed to publish receipts: {e}");
+            debug!("failed to publish receipts: {e}");
         }
         if (LOAD_THRESHOLD..MAX_BATCH).contains(&count) {
             tokio::time::sleep(LINGER_DELAY).await;

@@ -138,7 +138,7 @@ impl Leader {
             match prune_to_limit(&raft, MAX_TASKS).await {
                 Ok(refused) => Completion::Pruned(refused),
                 Err(e) => {
-                    tracing::error!("failed to prune task records: {e}");
+                    error!("failed to prune task records: {e}");
                     Completion::Pruned(None)
                 }
             }

@@ -89,12 +89,12 @@ impl Churn {
         self.opened_ms = boot_ms();
 
         match self.sessions {
-            ..MAX_SHORT_SESSIONS => tracing::info!(%master, "session with the leader"),
-            MAX_SHORT_SESSIONS => tracing::warn!(
+            ..MAX_SHORT_SESSIONS => info!(%master, "session with the leader"),
+            MAX_SHORT_SESSIONS => warn!(
                 "sessions with the leader keep ending at once; another daemon may be running on a \
                  copy of this repo. See `ipfs-kit cluster alerts`"
             ),
-            _ => tracing::debug!(%master, "session with the leader"),
+            _ => debug!(%master, "session with the leader"),
         }
     }
 
@@ -187,9 +187,7 @@ async fn report_stopping(link: &Arc<Link>) {
         None => return,
     };
     if let Err(e) = reported {
-        tracing::debug!(
-            "failed to notify the leader of the shutdown; tasks wait for their leases: {e}"
-        );
+        debug!("failed to notify the leader of the shutdown; tasks wait for their leases: {e}");
     }
 }
 
@@ -231,7 +229,7 @@ async fn keep_session(
                     return;
                 }
                 Ok(SessionEnd::Redirect(leader)) => {
-                    tracing::trace!(%peer, ?leader, "redirected");
+                    trace!(%peer, ?leader, "redirected");
                     if leader.is_some_and(|leader| !tried.contains(&leader)) {
                         hint = leader;
                         break;
@@ -250,7 +248,7 @@ async fn keep_session(
                     break;
                 }
                 Err(e) => {
-                    tracing::debug!(%peer, "failed to open a session: {e}");
+                    debug!(%peer, "failed to open a session: {e}");
                     refused = worker.link.master.is_some() && e.kind() == Kind::Denied;
                     is_unanswered |=
                         e.kind() != Kind::Denied && worker.link.net.peers().is_connected(&peer);
@@ -293,7 +291,7 @@ async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
                 worker.data.resume(held).await;
                 return outbox;
             }
-            Err(e) => tracing::error!(
+            Err(e) => error!(
                 "failed to read the outbox; this node takes no tasks until a retry succeeds: {e}"
             ),
         }
@@ -590,7 +588,7 @@ async fn serve(
             _ = check.tick() => {
                 runner.tick();
                 if runner.disk_hangs() {
-                    tracing::error!(
+                    error!(
                         "a disk write has hung for a minute, so this node's tasks will run \
                          elsewhere; check the disk"
                     );
@@ -600,7 +598,7 @@ async fn serve(
                 let members = worker.link.net.filter().admitted().peers.len() as u64;
                 let timeout_ms = MAX_ACK_TIMEOUT_MS.min(ACK_TIMEOUT_MS + members);
                 if boot_ms().saturating_sub(last_ack) > timeout_ms {
-                    tracing::info!("the master does not respond; connecting to another one");
+                    info!("the master does not respond; connecting to another one");
                     return if acknowledged { SessionEnd::Stalled } else { SessionEnd::Silent };
                 }
             }
@@ -618,7 +616,7 @@ async fn serve(
 
                 match runner.due_for_resend() {
                     Ok(resent) => outgoing.extend(resent),
-                    Err(e) => tracing::debug!("failed to read outcomes from the outbox: {e}"),
+                    Err(e) => debug!("failed to read outcomes from the outbox: {e}"),
                 }
             }
             message = from_leader.recv() => {

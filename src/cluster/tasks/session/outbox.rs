@@ -302,7 +302,7 @@ impl Outbox {
             else {
                 continue;
             };
-            tracing::error!(%task, %fence, "failed to save the output of an attempt: {error}");
+            error!(%task, %fence, "failed to save the output of an attempt: {error}");
             let message = format!("the result could not be saved: {error}");
             *outcome = shorten(Outcome::Failure {
                 message,

@@ -174,7 +174,7 @@ impl Runner {
             old.cancel.cancel();
         }
         if self.running.len() >= MAX_RUNNING || self.outbox.is_full() {
-            tracing::warn!(%task, "ignoring an assignment: too many unfinished attempts");
+            warn!(%task, "ignoring an assignment: too many unfinished attempts");
             return;
         }
 
@@ -208,7 +208,7 @@ impl Runner {
             .await;
             match slot {
                 Ok(Some(Ok(slot))) => {
-                    tracing::debug!(%task, %fence, "attempt starts");
+                    debug!(%task, %fence, "attempt starts");
                     data.start_in(assignment, slot, is_retry).await
                 }
                 _ => Outcome::Failure {
@@ -230,7 +230,7 @@ impl Runner {
     /// Cancels an attempt whose outcome is not needed any more.
     pub fn cancel(&mut self, task: TaskId, fence: Fence) {
         if let Some(running) = self.running.get(&task).filter(|r| r.fence == fence) {
-            tracing::debug!(%task, %fence, "attempt is cancelled");
+            debug!(%task, %fence, "attempt is cancelled");
             running.cancel.cancel();
         }
     }
@@ -275,9 +275,9 @@ impl Runner {
     fn log_write(&mut self, written: Result<(), ClusterError>) {
         match &written {
             Err(e) if !self.failing => {
-                tracing::error!("failed to save task outcomes, retrying: {e}")
+                error!("failed to save task outcomes, retrying: {e}")
             }
-            Ok(()) if self.failing => tracing::info!("outcomes can be saved again"),
+            Ok(()) if self.failing => info!("outcomes can be saved again"),
             _ => {}
         }
         self.failing = written.is_err();
@@ -294,7 +294,7 @@ impl Runner {
             stopped += 1;
         }
         if stopped > 0 {
-            tracing::warn!(
+            warn!(
                 stopped,
                 "no master has acknowledged this worker's heartbeats in time; stopping its attempts"
             );
@@ -473,7 +473,7 @@ impl Runner {
             }
             (Verdict::Accepted, Outcome::Failure { .. }) => self.data.refused(task, fence),
             (Verdict::Stale, _) => {
-                tracing::debug!(%task, %fence, "the outcome came too late, or its task was deleted");
+                debug!(%task, %fence, "the outcome came too late, or its task was deleted");
                 self.data.refused(task, fence)
             }
         })

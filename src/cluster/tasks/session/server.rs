@@ -79,7 +79,7 @@ pub async fn run(server: Arc<TaskServer>) {
         let slots = slots.clone();
         server.link.tasks.spawn("session", async move {
             if let Err(e) = serve(&session_server, peer, stream, permit, slots).await {
-                tracing::debug!(%peer, "a session ended: {e}");
+                debug!(%peer, "a session ended: {e}");
             }
         });
     }
@@ -196,7 +196,7 @@ pub async fn serve_self(
         serve_session(&server, session, from_worker, to_worker, from_scheduler).await
     };
     if let Err(e) = serving.await {
-        tracing::debug!("this master's session with itself ended: {e}");
+        debug!("this master's session with itself ended: {e}");
     }
 }
 

@@ -23,55 +23,55 @@ use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 use super::{Memory, WriteBack};
 
 /// The monotonic clock of macOS, unlike that of Linux, continues during sleep.
-pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
+pub const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 /// `OPEN_MAX`: setrlimit(2) may refuse more, even without a hard limit.
-pub(crate) const MAX_OPEN_FILES: Option<u64> = Some(10_240);
+pub const MAX_OPEN_FILES: Option<u64> = Some(10_240);
 
 const NO_PROGRAMS: &str =
     "macOS cannot enforce the sandbox or the limits of a task's program; use a worker on Linux";
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// macOS has no `fadvise`, so the pages stay until the kernel evicts them.
-pub(crate) fn drop_cached(_file: &File, _from: u64, _length: Option<NonZeroU64>) {}
+pub fn drop_cached(_file: &File, _from: u64, _length: Option<NonZeroU64>) {}
 
-pub(crate) fn allocate_ahead(_file: &File, _from: u64, _length: u64) {}
+pub fn allocate_ahead(_file: &File, _from: u64, _length: u64) {}
 
-pub(crate) fn read_cached(_file: &File, _buffer: &mut [u8], _at: u64) -> rustix::io::Result<usize> {
+pub fn read_cached(_file: &File, _buffer: &mut [u8], _at: u64) -> rustix::io::Result<usize> {
     Err(Errno::NOSYS)
 }
 
-pub(crate) fn is_in_memory(_file: &File) -> bool {
+pub fn is_in_memory(_file: &File) -> bool {
     false
 }
 
-pub(crate) fn write_back_of(_path: &Path) -> WriteBack {
+pub fn write_back_of(_path: &Path) -> WriteBack {
     WriteBack::OnSync
 }
 
 /// macOS can only sync all file systems at once.
-pub(crate) fn sync_file_system(_file: &File) -> io::Result<()> {
+pub fn sync_file_system(_file: &File) -> io::Result<()> {
     rustix::fs::sync();
     Ok(())
 }
 
-pub(crate) fn short_path(_folder: &File) -> io::Result<PathBuf> {
+pub fn short_path(_folder: &File) -> io::Result<PathBuf> {
     Err(io::Error::new(
         io::ErrorKind::InvalidInput,
         "the path is too long for a socket on macOS; use a shorter one",
     ))
 }
 
-pub(crate) fn limit_retransmissions(_socket: SockRef<'_>, _timeout: Duration) -> io::Result<()> {
+pub fn limit_retransmissions(_socket: SockRef<'_>, _timeout: Duration) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-pub(crate) async fn default_router() -> Option<Ipv4Addr> {
+pub async fn default_router() -> Option<Ipv4Addr> {
     let route = tokio::process::Command::new("/sbin/route")
         .args(["-n", "get", "default"])
         .output()
         .await;
     let route = route
-        .inspect_err(|error| tracing::warn!(%error, "failed to find the router with /sbin/route"))
+        .inspect_err(|error| warn!(%error, "failed to find the router with /sbin/route"))
         .ok()?;
 
     let text = String::from_utf8_lossy(&route.stdout);
@@ -79,7 +79,7 @@ pub(crate) async fn default_router() -> Option<Ipv4Addr> {
         .find_map(|line| line.trim().strip_prefix("gateway:")?.trim().parse().ok())
 }
 
-pub(crate) fn memory() -> Memory {
+pub fn memory() -> Memory {
     let Some(mut system) = measured(System::new()) else {
         return Memory {
             total: 0,
@@ -94,15 +94,15 @@ pub(crate) fn memory() -> Memory {
     }
 }
 
-pub(crate) fn load() -> f64 {
+pub fn load() -> f64 {
     measured(System::load_average()).map_or(0.0, |load| load.one)
 }
 
-pub(crate) fn control_groups() -> Option<(String, String)> {
+pub fn control_groups() -> Option<(String, String)> {
     None
 }
 
-pub(crate) fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     let own = measured(sysinfo::get_current_pid())?;
     let memory = ProcessRefreshKind::nothing().with_memory();
 
@@ -114,22 +114,21 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 /// Logs a failed measurement and turns it into `None`.
 fn measured<T>(result: Result<T, sysinfo::Error>) -> Option<T> {
     result
-        .inspect_err(|error| tracing::warn!(%error, "failed to measure memory or load"))
+        .inspect_err(|error| warn!(%error, "failed to measure memory or load"))
         .ok()
 }
 
 /// Tests whether a child survives SIGHUP, since children inherit ignored signals. Calling
 /// `sigaction` would need unsafe code.
-pub(crate) fn ignores_hangup() -> bool {
+pub fn ignores_hangup() -> bool {
     let child = Command::new("/bin/sh")
         .args(["-c", "kill -HUP $$"])
         .status();
-    let child =
-        child.inspect_err(|error| tracing::warn!(%error, "failed to run /bin/sh to detect nohup"));
+    let child = child.inspect_err(|error| warn!(%error, "failed to run /bin/sh to detect nohup"));
     child.is_ok_and(|status| status.success())
 }
 
-pub(crate) fn terminate_with_parent() -> io::Result<()> {
+pub fn terminate_with_parent() -> io::Result<()> {
     let parent = getppid();
     let watch = move || {
         while getppid() == parent {
@@ -147,26 +146,26 @@ pub(crate) fn terminate_with_parent() -> io::Result<()> {
 }
 
 /// No process can adopt orphans here, so a program's children could outlive its attempt.
-pub(crate) fn check_supervision() -> Result<(), String> {
+pub fn check_supervision() -> Result<(), String> {
     Err(NO_PROGRAMS.into())
 }
 
-pub(crate) fn adopt_orphans() -> io::Result<()> {
+pub fn adopt_orphans() -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
 }
 
 /// macOS has no transparent huge pages.
-pub(crate) fn allow_huge_pages() {}
+pub fn allow_huge_pages() {}
 
-pub(crate) fn check_sandbox(_read: &[PathBuf]) -> Result<u8, String> {
+pub fn check_sandbox(_read: &[PathBuf]) -> Result<u8, String> {
     Err(NO_PROGRAMS.into())
 }
 
-pub(crate) fn check_broker() -> io::Result<()> {
+pub fn check_broker() -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
 }
 
-pub(crate) enum OverwriteWatch {}
+pub enum OverwriteWatch {}
 
 impl OverwriteWatch {
     pub fn new(_folders: impl IntoIterator<Item = PathBuf>) -> io::Result<Self> {
@@ -178,9 +177,9 @@ impl OverwriteWatch {
     }
 }
 
-pub(crate) enum Broker {}
+pub enum Broker {}
 
-pub(crate) fn spawn_brokered(
+pub fn spawn_brokered(
     _command: Command,
     _landlock: u8,
     _read: &[PathBuf],
@@ -189,7 +188,7 @@ pub(crate) fn spawn_brokered(
     Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
 }
 
-pub(crate) fn enter_sandbox(
+pub fn enter_sandbox(
     _landlock: u8,
     _readable: impl Iterator<Item = PathBuf>,
     _writable: impl Iterator<Item = PathBuf>,

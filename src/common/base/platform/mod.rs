@@ -10,15 +10,15 @@ mod linux;
 mod macos;
 
 #[cfg(target_os = "linux")]
-pub(crate) use linux::*;
+pub use linux::*;
 #[cfg(target_os = "macos")]
-pub(crate) use macos::*;
+pub use macos::*;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("ipfs-kit needs Linux or macOS; on Windows, use WSL2");
 
 /// The memory of the machine or of a control group, in bytes.
-pub(crate) struct Memory {
+pub struct Memory {
     pub total: u64,
     pub available: u64,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Memory {
 /// When a file system writes dirty pages to a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(target_os = "macos", allow(dead_code))]
-pub(crate) enum WriteBack {
+pub enum WriteBack {
     /// At a sync, and periodically.
     OnSync,
     /// Only periodically: a volatile overlay ignores syncs.

@@ -20,7 +20,7 @@ use super::DagError;
 use crate::base::{Cid, Codec};
 
 /// DAG-JOSE. Existing programs match it as `Codec::Other(0x85)`, so it cannot get its own variant.
-pub(crate) const DAG_JOSE: Codec = Codec::Other(0x85);
+pub const DAG_JOSE: Codec = Codec::Other(0x85);
 
 /// Deepest nesting of lists and maps, as in Kubo.
 pub const MAX_DEPTH: usize = 1024;

@@ -3,12 +3,10 @@
 use std::fs;
 
 use proptest::prelude::*;
+use test_support::published;
 
 use super::*;
-use crate::{
-    base::{Block, Hash},
-    dag::vectors::published,
-};
+use crate::base::{Block, Hash};
 
 const CODECS: [Codec; 6] = [
     Codec::DagCbor,
@@ -29,7 +27,7 @@ fn cases(name: &str) -> Option<Vec<serde_json::Value>> {
 /// published ones.
 #[test]
 fn published_values_are_the_same_in_every_codec() {
-    let Some(dir) = published("codec") else {
+    let Some(dir) = test_support::published("codec") else {
         return;
     };
 

@@ -126,7 +126,7 @@ pub(super) async fn providers<R: Remote>(
         () = found.limit_reached.notified() => return,
         done = tokio::time::timeout(SEARCH_TIMEOUT, searches) => {
             if done.is_err() {
-                tracing::debug!("a provider search timed out");
+                debug!("a provider search timed out");
             }
         }
     }

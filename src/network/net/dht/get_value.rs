@@ -20,7 +20,8 @@ const MAX_SERVERS: usize = 10;
 impl Dht {
     /// The value that this node itself stores for a key. The value was valid when it arrived, and
     /// is not checked again.
-    pub(crate) fn held_value(&self, key: &[u8]) -> Option<Bytes> {
+    #[doc(hidden)]
+    pub fn held_value(&self, key: &[u8]) -> Option<Bytes> {
         self.dhts.first()?.records.values().peek(key)
     }
 }

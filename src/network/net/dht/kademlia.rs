@@ -440,7 +440,7 @@ impl<R: Remote> Kademlia<R> {
                     }
                 }
                 Some((peer, Reply::Done(Err(error)))) => {
-                    tracing::debug!(%peer, %error, "a DHT request failed");
+                    debug!(%peer, %error, "a DHT request failed");
                     lookup.failed(&peer);
                 }
                 Some((peer, Reply::Slow(rest))) => {

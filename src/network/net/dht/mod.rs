@@ -38,6 +38,8 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
+pub use self::provide::is_announced;
+pub use self::sweep_order::SweepOrder;
 pub(super) use self::{
     kademlia::Records,
     provider_store::{PendingWrites, ProviderStore},
@@ -48,7 +50,6 @@ use self::{
     kademlia::{Kademlia, Remote},
     reach::MovedProviders,
 };
-pub(crate) use self::{provide::is_announced, sweep_order::SweepOrder};
 use super::{PeerFilter, error::NetError, peers::Peers};
 use crate::base::{Multiaddr, PeerId, Tasks, time};
 
@@ -241,7 +242,8 @@ impl Dht {
     }
 
     /// Stores this node's own records of keys.
-    pub(crate) fn record_own(&self, keys: &[Vec<u8>]) {
+    #[doc(hidden)]
+    pub fn record_own(&self, keys: &[Vec<u8>]) {
         if let Some(first) = self.dhts.first() {
             let mut records = first.records.providers();
             let now = time::unix_ms();
@@ -251,7 +253,8 @@ impl Dht {
 
     /// As [`Dht::provide_all`], but saves memory by storing no local record. Calls `on_done` once
     /// for each key, with whether a server has stored it.
-    pub(crate) async fn announce(
+    #[doc(hidden)]
+    pub async fn announce(
         &self,
         keys: &[Vec<u8>],
         on_done: &(dyn Fn(bool) + Sync),
@@ -422,7 +425,8 @@ impl Dht {
 
     /// The routing table of the public DHT, or of the other one: servers with the time of their
     /// last answer.
-    pub(crate) fn buckets(&self, public: bool) -> Vec<Vec<(PeerId, std::time::Instant)>> {
+    #[doc(hidden)]
+    pub fn buckets(&self, public: bool) -> Vec<Vec<(PeerId, std::time::Instant)>> {
         let dht = self
             .dhts
             .iter()
@@ -431,7 +435,8 @@ impl Dht {
     }
 
     /// Whether keys and records go to admitted peers only.
-    pub(crate) fn is_private(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_private(&self) -> bool {
         self.filter.is_private()
     }
 
@@ -489,8 +494,8 @@ pub(super) async fn persist_records(
         let store = store.clone();
         match crate::base::spawn_blocking(move || store.write(changes)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(error, "failed to persist DHT records"),
-            Err(error) => tracing::warn!(%error, "the DHT's record store failed"),
+            Ok(Err(error)) => warn!(error, "failed to persist DHT records"),
+            Err(error) => warn!(%error, "the DHT's record store failed"),
         }
     }
 }

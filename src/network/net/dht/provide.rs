@@ -41,7 +41,7 @@ pub(super) type OnStored<'a> = &'a (dyn Fn(usize, usize) + Sync);
 
 /// Whether a CID gets provider records. An inline CID holds its content, so no peer searches for
 /// it.
-pub(crate) fn is_announced(cid: &Cid) -> bool {
+pub fn is_announced(cid: &Cid) -> bool {
     cid.hash().code() != Hash::Identity.code() && cid.hash().encoded_len() <= MAX_KEY_BYTES
 }
 

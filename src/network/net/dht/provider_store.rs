@@ -142,7 +142,7 @@ impl ProviderStore {
             let page = match store.load(after.as_deref(), PAGE_RECORDS) {
                 Ok(page) => page,
                 Err(error) => {
-                    tracing::warn!(
+                    warn!(
                         error,
                         "failed to read the persisted DHT records; continuing without them"
                     );

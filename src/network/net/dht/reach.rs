@@ -42,7 +42,8 @@ fn may_have_moved(dialled: &Result<(), NetError>) -> bool {
 
 impl Dht {
     /// Connects to a peer at its known addresses, or else at those that the DHT has.
-    pub(crate) async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
+    #[doc(hidden)]
+    pub async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
         let tried = self.peers.addresses_of(&peer);
         let dialled = self.peers.connect_peer(peer, Vec::new()).await;
         if !may_have_moved(&dialled) {
@@ -61,7 +62,8 @@ impl Dht {
 
     /// Connects to a provider by `dial`, and looks it up as soon as that fails or is slow. `tried`
     /// are the dialled addresses.
-    pub(crate) async fn reach(
+    #[doc(hidden)]
+    pub async fn reach(
         &self,
         peer: PeerId,
         tried: &[Multiaddr],

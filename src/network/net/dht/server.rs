@@ -95,7 +95,7 @@ async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits:
                     return;
                 }
             }
-            Err(reason) => return tracing::debug!(%peer, reason, "a DHT request was refused"),
+            Err(reason) => return debug!(%peer, reason, "a DHT request was refused"),
         }
     }
 

@@ -21,7 +21,7 @@ const BATCH: u64 = 16_384;
 const MEMORY_BYTES: usize = 2 << 20;
 
 /// The CIDs of one sweep. Calls block.
-pub(crate) struct SweepOrder {
+pub struct SweepOrder {
     file: SpooledTempFile,
     /// For each page, the offset of each slice and of the end.
     pages: Vec<Vec<u64>>,
@@ -33,7 +33,7 @@ pub(crate) struct SweepOrder {
 
 impl SweepOrder {
     /// A sweep that leaves out the slices before `first`. Its file is in `dir`.
-    pub(crate) fn new(dir: &Path, first: u8) -> Self {
+    pub fn new(dir: &Path, first: u8) -> Self {
         let file = SpooledTempFile::new_in(MEMORY_BYTES, dir);
         SweepOrder {
             file,
@@ -44,7 +44,7 @@ impl SweepOrder {
     }
 
     /// Adds the CIDs of a page that get records. After an error the earlier pages are intact.
-    pub(crate) fn push(&mut self, cids: &[Cid]) -> io::Result<()> {
+    pub fn push(&mut self, cids: &[Cid]) -> io::Result<()> {
         let mut slices = vec![Vec::new(); SLICES];
         let mut counts = self.counts;
         for cid in cids.iter().filter(|cid| is_announced(cid)) {
@@ -67,19 +67,19 @@ impl SweepOrder {
     }
 
     /// The number of CIDs in the batches to come.
-    pub(crate) fn remaining(&self) -> u64 {
+    pub fn remaining(&self) -> u64 {
         self.counts[self.next..].iter().sum()
     }
 
     /// The first slice of the next batch; `None` after the last.
-    pub(crate) fn next_slice(&self) -> Option<u8> {
+    pub fn next_slice(&self) -> Option<u8> {
         u8::try_from(self.next)
             .ok()
             .filter(|_| self.remaining() > 0)
     }
 
     /// Reads the next batch of CIDs with neighbouring positions.
-    pub(crate) fn next_batch(&mut self) -> io::Result<Vec<Cid>> {
+    pub fn next_batch(&mut self) -> io::Result<Vec<Cid>> {
         let mut end = self.next;
         let mut count = 0;
         while end < SLICES && count < BATCH {

@@ -17,7 +17,7 @@ use crate::base::{Multiaddr, PeerId, random};
 
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 mod generated {
-    include!("../../../proto/kad.rs");
+    include!("../../proto/kad.rs");
 }
 
 pub(super) use generated::{

@@ -221,7 +221,7 @@ impl Behaviour {
         let reachable =
             |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
         if self.seconds == 2 && self.inner.is_some() && !self.listening.iter().any(reachable) {
-            tracing::info!(
+            info!(
                 "mDNS is waiting for a network: this node's only IPv4 listen address is loopback"
             );
         }
@@ -241,7 +241,7 @@ impl Behaviour {
                 self.inner = Some((inner, interfaces));
             }
             Err(error) => {
-                tracing::warn!(%error, "mDNS is off: failed to watch the network interfaces")
+                warn!(%error, "mDNS is off: failed to watch the network interfaces")
             }
         }
     }
@@ -262,7 +262,7 @@ impl Behaviour {
     }
 
     fn pause(&mut self) {
-        tracing::warn!(
+        warn!(
             "mDNS is paused for {FLOOD_COOLDOWN_SECS} s: over {MAX_ANNOUNCED} addresses are \
              announced on this network"
         );
@@ -372,7 +372,7 @@ impl NetworkBehaviour for Behaviour {
                 0 => return Poll::Pending,
                 1..=MAX_LOCAL_ADDRESSES => {}
                 count => {
-                    tracing::warn!(
+                    warn!(
                         "mDNS is off: this machine has {count} IPv4 addresses, and the limit is \
                          {MAX_LOCAL_ADDRESSES}; add peers with `ipfs-kit bootstrap add` or `--join`"
                     );

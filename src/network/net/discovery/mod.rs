@@ -113,7 +113,7 @@ impl Discovery {
                     && !has_warned
                     && self.dht.primary_servers() == 0
                 {
-                    tracing::warn!(%error, "no bootstrap peer was reached; this node keeps trying");
+                    warn!(%error, "no bootstrap peer was reached; this node keeps trying");
                     has_warned = true;
                 }
             }
@@ -147,7 +147,7 @@ impl Discovery {
             .map(|address| async move {
                 peers.dialer.book.trust_bootstrap(&address);
                 let error = peers.connect(address.clone()).await.err()?;
-                tracing::debug!(%address, %error, "failed to reach a bootstrap peer");
+                debug!(%address, %error, "failed to reach a bootstrap peer");
                 Some(error)
             });
         let errors: Option<Vec<_>> = join_all(dials).await.into_iter().collect();
@@ -239,7 +239,7 @@ impl Discovery {
                     None => self.peers.connect_peer(peer, Vec::new()).await,
                 };
                 if let Err(error) = dialled {
-                    tracing::debug!(%peer, %error, "failed to reach a peer of the peering list");
+                    debug!(%peer, %error, "failed to reach a peer of the peering list");
                 }
             }
 

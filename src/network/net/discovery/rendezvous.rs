@@ -54,7 +54,7 @@ impl Dht {
                 }
                 Err(NetError::Stopped) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "no other node has accepted the announcement yet");
+                    debug!(%error, "no other node has accepted the announcement yet");
                     retry.next_delay()
                 }
             };

@@ -272,7 +272,7 @@ impl Driver {
             }),
             Err(mpsc::error::TrySendError::Full(())) => {
                 self.dropped.inc();
-                tracing::debug!(topic, %author, "ignoring a gossip message: the queue is full");
+                debug!(topic, %author, "ignoring a gossip message: the queue is full");
                 ignore(self, swarm, message_id);
             }
             Err(mpsc::error::TrySendError::Closed(())) => {

@@ -46,7 +46,7 @@ async fn next_frame(stream: &mut Stream, limit: usize) -> io::Result<Vec<u8>> {
             return Ok(frame);
         }
 
-        tracing::debug!(bytes, limit, "skipping a gossip frame that is too large");
+        debug!(bytes, limit, "skipping a gossip frame that is too large");
         futures::io::copy(body, &mut futures::io::sink()).await?;
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn decoder(upgrade: Upgrade) -> impl FnMut(Vec<u8>) -> Option<Handler
         *decoder = Cursor::new(frame);
         let decoded = decoder.next().now_or_never()??;
         let event = decoded
-            .inspect_err(|error| tracing::debug!(%error, "skipping a gossip frame"))
+            .inspect_err(|error| debug!(%error, "skipping a gossip frame"))
             .ok()?;
 
         *decoder = Cursor::default();

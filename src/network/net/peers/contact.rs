@@ -8,7 +8,8 @@ use crate::base::Multiaddr;
 impl Peers {
     /// Whether a connection to `ip` is allowed. The profile does not restrict an address that the
     /// operator has configured.
-    pub(crate) fn may_contact(&self, ip: IpAddr, is_configured: bool) -> bool {
+    #[doc(hidden)]
+    pub fn may_contact(&self, ip: IpAddr, is_configured: bool) -> bool {
         let book = &self.dialer.book;
         let address = Multiaddr::from(ip);
         if is_configured {

@@ -253,7 +253,7 @@ impl Driver {
                 if let Err(error) = reason
                     && !addresses.iter().all(address::is_relayed)
                 {
-                    tracing::warn!(?addresses, %error, "a listener ended");
+                    warn!(?addresses, %error, "a listener ended");
                 }
 
                 for address in addresses {

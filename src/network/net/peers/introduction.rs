@@ -29,8 +29,8 @@ const REPORT_QUEUE: usize = 64;
 const REPORT_COOLDOWN: Duration = Duration::from_secs(2);
 
 /// A peer that a dial has not reached. Callers of [`Peers::reach`] wait until this is dropped.
-pub(crate) struct Unreached {
-    pub(crate) peer: PeerId,
+pub struct Unreached {
+    pub peer: PeerId,
     _done: DropGuard,
 }
 
@@ -113,7 +113,8 @@ fn addresses_for(
 impl Peers {
     /// Returns a receiver of the peers that [`Peers::reach`] fails to dial from now on. It replaces
     /// the previous receiver.
-    pub(crate) fn unreached(&self) -> mpsc::Receiver<Unreached> {
+    #[doc(hidden)]
+    pub fn unreached(&self) -> mpsc::Receiver<Unreached> {
         let (queue, receiver) = mpsc::channel(REPORT_QUEUE);
         self.unreached.inner().queue = Some(queue);
         receiver
@@ -121,7 +122,8 @@ impl Peers {
 
     /// As [`Peers::connect_peer`]; when the dial fails or is slow, an introduction may connect the
     /// peer instead.
-    pub(crate) async fn reach(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
+    #[doc(hidden)]
+    pub async fn reach(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
         let mut dial = pin!(self.connect_peer(peer, addrs));
         let early = match tokio::time::timeout(HEAD_START, &mut dial).await {
             Ok(done @ (Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. }))) => {
@@ -153,18 +155,21 @@ impl Peers {
     }
 
     /// Reports that neither the connected peers nor the DHT have led to some content.
-    pub(crate) fn want_more(&self) {
+    #[doc(hidden)]
+    pub fn want_more(&self) {
         self.unreached.more.notify_one();
     }
 
     /// Waits for a call of [`Peers::want_more`]. Returns at once if there was one since the last
     /// wait.
-    pub(crate) async fn more_wanted(&self) {
+    #[doc(hidden)]
+    pub async fn more_wanted(&self) {
         self.unreached.more.notified().await;
     }
 
     /// Returns when there is a connection to the peer.
-    pub(crate) async fn until_connected(&self, peer: PeerId) {
+    #[doc(hidden)]
+    pub async fn until_connected(&self, peer: PeerId) {
         let mut events = self.subscribe();
         while !self.is_connected(&peer) {
             if let Err(RecvError::Closed) = events.recv().await {
@@ -175,7 +180,8 @@ impl Peers {
 
     /// The addresses at which `recipient` may reach `peer`, derived from those that `peer`
     /// announced. `None` unless both are connected.
-    pub(crate) fn addresses_for(
+    #[doc(hidden)]
+    pub fn addresses_for(
         &self,
         recipient: &PeerId,
         peer: &PeerId,
@@ -191,7 +197,8 @@ impl Peers {
 
     /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the
     /// same time, QUIC passes the routers of both.
-    pub(crate) async fn dial_introduced(
+    #[doc(hidden)]
+    pub async fn dial_introduced(
         &self,
         peer: PeerId,
         addrs: Vec<Multiaddr>,
@@ -207,7 +214,8 @@ impl Peers {
 
     /// Connects to `peer` inside a stream to `relay`. The peer does the same, with the opposite
     /// `dials`.
-    pub(crate) async fn connect_through(
+    #[doc(hidden)]
+    pub async fn connect_through(
         &self,
         relay: PeerId,
         peer: PeerId,

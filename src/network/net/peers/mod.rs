@@ -176,17 +176,20 @@ impl Peers {
     }
 
     /// The connected peers that have announced a protocol.
-    pub(crate) fn speaking(&self, protocol: &str) -> Vec<PeerId> {
+    #[doc(hidden)]
+    pub fn speaking(&self, protocol: &str) -> Vec<PeerId> {
         self.dialer.state.speaking(protocol)
     }
 
     /// Whether a peer is connected and has announced a protocol.
-    pub(crate) fn speaks(&self, peer: &PeerId, protocol: &str) -> bool {
+    #[doc(hidden)]
+    pub fn speaks(&self, peer: &PeerId, protocol: &str) -> bool {
         self.dialer.state.speaks(peer, protocol)
     }
 
     /// The round trip of the last ping to a connected peer.
-    pub(crate) fn latency(&self, peer: &PeerId) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn latency(&self, peer: &PeerId) -> Option<Duration> {
         self.dialer.state.latency(peer)
     }
 
@@ -202,7 +205,8 @@ impl Peers {
     }
 
     /// The IP address at which a connected peer says that it sees this node.
-    pub(crate) fn observed_by(&self, peer: &PeerId) -> Option<IpAddr> {
+    #[doc(hidden)]
+    pub fn observed_by(&self, peer: &PeerId) -> Option<IpAddr> {
         self.dialer.state.observed_by(peer)
     }
 

@@ -40,7 +40,7 @@ impl SavedPeers {
         if !stale.is_empty()
             && let Err(error) = store.write(stale)
         {
-            tracing::debug!(error, "failed to delete stale saved peers from the store");
+            debug!(error, "failed to delete stale saved peers from the store");
         }
         saved_peers
     }
@@ -76,7 +76,7 @@ impl Driver {
                 continue;
             }
 
-            tracing::debug!(%peer, "dialling a saved peer");
+            debug!(%peer, "dialling a saved peer");
             let options = DialOpts::peer_id(peer)
                 .addresses(self.book.addresses_of(&peer))
                 .condition(PeerCondition::DisconnectedAndNotDialing)
@@ -109,7 +109,7 @@ impl Driver {
                     .condition(PeerCondition::Always)
                     .build();
                 if let Err(error) = swarm.dial(options) {
-                    tracing::debug!(%peer, %error, "failed to probe the peer's addresses");
+                    debug!(%peer, %error, "failed to probe the peer's addresses");
                 }
             }
         }

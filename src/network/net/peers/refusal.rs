@@ -21,7 +21,8 @@ fn socket(address: &Multiaddr) -> Option<SocketAddr> {
 impl Peers {
     /// Whether connections to the peer's TCP addresses are refused. False if one accepts, or none
     /// answers within `limit`.
-    pub(crate) async fn refuses(&self, peer: &PeerId, limit: Duration) -> bool {
+    #[doc(hidden)]
+    pub async fn refuses(&self, peer: &PeerId, limit: Duration) -> bool {
         let mut known = self.addresses_of(peer);
         let book = &self.dialer.book;
         known.retain(|known| {

@@ -46,7 +46,7 @@ impl Refusals {
         };
 
         if is_due(&mut self.denied) {
-            tracing::warn!(
+            warn!(
                 %from,
                 "a connection was refused ({reason}); to admit more peers, raise {settings}"
             );
@@ -56,7 +56,7 @@ impl Refusals {
     /// Warns about the error of a listener, which retries ten times a second.
     pub(super) fn note_accept_failed(&mut self, error: &io::Error) {
         if is_due(&mut self.accept_failed) {
-            tracing::warn!(
+            warn!(
                 "a listener failed to accept a connection: {error}; if too many files are open, \
                  lower `swarm.connections` or raise the file limit (`ulimit -n`, or `LimitNOFILE` \
                  in systemd)"

@@ -12,7 +12,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Peers {
     /// As [`Peers::connect_all`], and dials public addresses whatever the profile.
-    pub(crate) async fn connect_all_public(&self, addrs: Vec<Multiaddr>) {
+    #[doc(hidden)]
+    pub async fn connect_all_public(&self, addrs: Vec<Multiaddr>) {
         for (bare, peer) in addrs.iter().map(address::split) {
             if let Some(peer) = peer.filter(|_| address::is_public(&bare)) {
                 self.add_address(peer, vec![bare]);
@@ -23,7 +24,8 @@ impl Peers {
 
     /// As [`Peers::connect_peer`], for the addresses that name a peer. Returns the peers that are
     /// connected in time.
-    pub(crate) async fn connect_all(&self, addrs: Vec<Multiaddr>) -> Vec<PeerId> {
+    #[doc(hidden)]
+    pub async fn connect_all(&self, addrs: Vec<Multiaddr>) -> Vec<PeerId> {
         let mut peers: BTreeMap<PeerId, Vec<Multiaddr>> = BTreeMap::new();
         for (bare, peer) in addrs.iter().map(address::split) {
             if let Some(peer) = peer {

@@ -175,7 +175,7 @@ impl Driver {
             )) => {
                 self.state.findings(|findings| {
                     if !findings.relays.contains(relay_peer_id) {
-                        tracing::info!(
+                        info!(
                             relay = %relay_peer_id,
                             "others reach this node through a relay"
                         );
@@ -189,7 +189,7 @@ impl Driver {
                 ..
             } => {
                 if let Some(relay) = self.relays.remove(listener_id) {
-                    tracing::debug!(%relay, ?reason, "a reservation has ended");
+                    debug!(%relay, ?reason, "a reservation has ended");
                     swarm.behaviour_mut().streams.relays.remove(&relay);
                     self.state
                         .findings(|findings| findings.relays.retain(|other| *other != relay));
@@ -284,7 +284,7 @@ impl Driver {
             .condition(PeerCondition::Always)
             .allocate_new_port();
         if let Err(error) = swarm.dial(dial.build()) {
-            tracing::debug!(%peer, %error, "failed to dial a relayed peer directly");
+            debug!(%peer, %error, "failed to dial a relayed peer directly");
         }
     }
 
@@ -296,7 +296,7 @@ impl Driver {
             return;
         }
 
-        tracing::debug!(%address, reached, server = %event.server, "AutoNAT has tested an address");
+        debug!(%address, reached, server = %event.server, "AutoNAT has tested an address");
         self.state.findings(|findings| {
             if findings.tested.len() >= MAX_TESTED {
                 findings.tested.pop_first();
@@ -322,13 +322,13 @@ impl Driver {
             upnp::Event::NonRoutableGateway => PortMapping::NotPublic,
         };
 
-        tracing::debug!(?port_mapping, "the router has answered");
+        debug!(?port_mapping, "the router has answered");
         self.state
             .findings(|findings| findings.port_mapping = port_mapping);
     }
 
     fn on_hole_punch(&self, event: &dcutr::Event) {
-        tracing::debug!(
+        debug!(
             peer = %event.remote_peer_id,
             result = ?event.result,
             "hole punching has ended"
@@ -446,7 +446,7 @@ impl Driver {
                     self.relays.insert(listener, relay);
                 }
                 Err(error) => {
-                    tracing::debug!(%relay, %error, "the relay cannot be used");
+                    debug!(%relay, %error, "the relay cannot be used");
                     client.back_off(relay);
                 }
             }

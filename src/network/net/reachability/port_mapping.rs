@@ -227,7 +227,7 @@ pub(in crate::net) async fn run(
                 match open((router, ROUTER_PORT).into(), transport, port).await {
                     Ok((external, renew)) => {
                         renewals.push(renew);
-                        tracing::debug!(%address, %external, "the router has opened a port");
+                        debug!(%address, %external, "the router has opened a port");
                         if opened
                             .send(external_address(address, external))
                             .await
@@ -237,7 +237,7 @@ pub(in crate::net) async fn run(
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(%router, %error, "failed to open a port by PCP or NAT-PMP")
+                        debug!(%router, %error, "failed to open a port by PCP or NAT-PMP")
                     }
                 }
             }

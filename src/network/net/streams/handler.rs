@@ -32,11 +32,11 @@ use crate::base::PeerId;
 
 /// The inbound upgrade: negotiates one of the accepted protocols.
 #[derive(Debug)]
-pub(crate) struct InboundProtocols(Arc<[AcceptedProtocol]>);
+pub struct InboundProtocols(Arc<[AcceptedProtocol]>);
 
 /// Iterates the accepted names without a copy: libp2p does so at every poll of a connection.
 #[derive(Debug)]
-pub(crate) struct ProtocolNames {
+pub struct ProtocolNames {
     accepted: Arc<[AcceptedProtocol]>,
     next: usize,
 }
@@ -75,7 +75,7 @@ impl InboundUpgrade<libp2p::Stream> for InboundProtocols {
 
 /// The outbound upgrade: proposes protocols in order of preference.
 #[derive(Debug)]
-pub(crate) struct OutboundProtocols(Vec<&'static str>);
+pub struct OutboundProtocols(Vec<&'static str>);
 
 impl UpgradeInfo for OutboundProtocols {
     type Info = &'static str;
@@ -98,7 +98,7 @@ impl OutboundUpgrade<libp2p::Stream> for OutboundProtocols {
 
 /// The handler of one connection.
 #[derive(Debug)]
-pub(crate) struct Handler {
+pub struct Handler {
     peer: PeerId,
     id: ConnectionId,
     conn: Arc<Connection>,
@@ -146,7 +146,7 @@ impl Handler {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => {
                 self.shared.refused.inc();
-                tracing::debug!(
+                debug!(
                     peer = %self.peer,
                     protocol = name,
                     "refusing an inbound stream: the queue is full"

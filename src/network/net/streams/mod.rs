@@ -147,7 +147,8 @@ impl Streams {
     }
 
     /// As [`Streams::open`]; without a class, any connection is used and none is assigned a class.
-    pub(crate) async fn open_on(
+    #[doc(hidden)]
+    pub async fn open_on(
         &self,
         peer: PeerId,
         protocols: &[&'static str],
@@ -201,7 +202,7 @@ impl Streams {
                 protocols: protocols.join(", "),
             }),
             Ok(Some(Err(OpenError::Io(reason)))) => {
-                tracing::debug!(%peer, reason, "failed to open a stream");
+                debug!(%peer, reason, "failed to open a stream");
                 Err(NetError::Closed { peer })
             }
             Ok(None) => {
@@ -247,7 +248,7 @@ impl Streams {
                 {
                     Ok(Ok(())) => Ok(()),
                     failed => {
-                        tracing::debug!(
+                        debug!(
                             %peer, ?class, ?failed,
                             "no second connection; sharing the first"
                         );
@@ -367,13 +368,15 @@ impl Streams {
 
     /// The latest connection of a class. Streams on an earlier one may lead to a process that has
     /// been killed, which QUIC notices only after seconds.
-    pub(crate) fn latest(&self, peer: &PeerId, class: Class) -> Option<ConnectionId> {
+    #[doc(hidden)]
+    pub fn latest(&self, peer: &PeerId, class: Class) -> Option<ConnectionId> {
         self.shared.table().latest(peer, class).map(|(id, _)| id)
     }
 
     /// Whether a stream is on an earlier connection than the [latest](Streams::latest) of its
     /// class.
-    pub(crate) fn is_superseded(&self, peer: &PeerId, class: Class, stream: &Stream) -> bool {
+    #[doc(hidden)]
+    pub fn is_superseded(&self, peer: &PeerId, class: Class, stream: &Stream) -> bool {
         self.shared
             .table()
             .latest(peer, class)

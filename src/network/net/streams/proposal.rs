@@ -41,7 +41,8 @@ impl Streams {
     ///
     /// A peer that refuses reads the message as another proposal: after its length it must not
     /// begin with `/`.
-    pub(crate) async fn propose(
+    #[doc(hidden)]
+    pub async fn propose(
         &self,
         peer: PeerId,
         protocol: &'static str,
@@ -52,7 +53,8 @@ impl Streams {
     }
 
     /// As [`Streams::propose`], but it never dials and tries once.
-    pub(crate) async fn try_propose(
+    #[doc(hidden)]
+    pub async fn try_propose(
         &self,
         peer: PeerId,
         protocol: &'static str,
@@ -78,7 +80,8 @@ impl Stream {
 
     /// Waits until the peer has accepted the protocol of [`Streams::propose`]; returns at once if
     /// it already has.
-    pub(crate) async fn confirm(&mut self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub async fn confirm(&mut self) -> io::Result<()> {
         let Some(protocol) = self.proposed else {
             return Ok(());
         };

@@ -115,7 +115,7 @@ impl Rates {
 
 /// The limits of one stream.
 #[derive(Debug)]
-pub(crate) struct StreamRate {
+pub struct StreamRate {
     all: Arc<Paces>,
     peer: Arc<Paces>,
     waits: [Option<Pin<Box<Sleep>>>; 2],
@@ -130,14 +130,15 @@ pub(super) enum Direction {
 
 impl super::Streams {
     /// The limits for a download outside the swarm, which counts as one from `peer`.
-    pub(crate) fn download_rate(&self, peer: PeerId) -> Box<StreamRate> {
+    #[doc(hidden)]
+    pub fn download_rate(&self, peer: PeerId) -> Box<StreamRate> {
         self.shared.rates.stream(peer)
     }
 }
 
 impl StreamRate {
     /// Waits until some of `bytes` may be downloaded, and counts them; returns how many.
-    pub(crate) async fn download(&mut self, bytes: usize) -> usize {
+    pub async fn download(&mut self, bytes: usize) -> usize {
         let bytes =
             bytes.min(std::future::poll_fn(|cx| self.poll_ready(Direction::Download, cx)).await);
         self.pass(Direction::Download, bytes);

@@ -27,7 +27,7 @@ pub(super) const OPEN_QUEUE: usize = 256;
 
 /// Why a connection could not open a stream.
 #[derive(Debug)]
-pub(crate) enum OpenError {
+pub enum OpenError {
     Unsupported,
     Timeout,
     Io(String),

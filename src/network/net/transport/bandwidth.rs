@@ -32,7 +32,7 @@ type Counters = [AtomicU64; 2];
 
 /// Selects the streams whose bytes are reported.
 #[derive(Clone, Debug)]
-pub(crate) enum Traffic {
+pub enum Traffic {
     All,
     Peer(PeerId),
     Protocol(String),
@@ -40,7 +40,7 @@ pub(crate) enum Traffic {
 
 /// The counters of a node.
 #[derive(Default)]
-pub(crate) struct Bandwidth {
+pub struct Bandwidth {
     total: Counters,
     peers: Mutex<HashMap<PeerId, Arc<Counters>>>,
     /// Counters by protocol name. Bounded, because this node has proposed or accepted each name
@@ -50,7 +50,7 @@ pub(crate) struct Bandwidth {
 
 impl Bandwidth {
     /// The bytes received and sent so far.
-    pub(crate) fn bytes(&self, traffic: &Traffic) -> [u64; 2] {
+    pub fn bytes(&self, traffic: &Traffic) -> [u64; 2] {
         let read = |counters: &Counters| counters.each_ref().map(|counter| counter.load(Relaxed));
         match traffic {
             Traffic::All => read(&self.total),

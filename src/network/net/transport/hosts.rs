@@ -16,7 +16,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The addresses that `address` stands for, sorted; itself if it has no name. Nothing is cached.
 /// IPv6 counts only for a name without IPv4, so that a host with both appears once.
-pub(crate) async fn resolve_host(address: &Multiaddr) -> Result<Vec<Multiaddr>, String> {
+pub async fn resolve_host(address: &Multiaddr) -> Result<Vec<Multiaddr>, String> {
     let (name, strategy) = match address.iter().next() {
         Some(Protocol::Dns(name)) => (name, LookupIpStrategy::Ipv4thenIpv6),
         Some(Protocol::Dns4(name)) => (name, LookupIpStrategy::Ipv4Only),

@@ -135,7 +135,7 @@ fn limit_retransmissions(socket: TcpStream, _: ConnectedPoint) -> TcpStream {
     if let Err(error) =
         crate::base::platform::limit_retransmissions((&socket.0).into(), RETRANSMISSION_TIMEOUT)
     {
-        tracing::debug!(%error, "failed to set the retransmission timeout of a connection");
+        debug!(%error, "failed to set the retransmission timeout of a connection");
     }
     socket
 }

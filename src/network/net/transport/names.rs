@@ -77,7 +77,7 @@ fn resolving<O: 'static>(below: &Arc<Mutex<Boxed<O>>>, book: &Arc<AddressBook>) 
     match system_settings() {
         Ok((config, options)) => dns::tokio::Transport::custom(below(), config, options).boxed(),
         Err(error) => {
-            tracing::warn!(%error, "no resolver is configured; only names in /etc/hosts are found");
+            warn!(%error, "no resolver is configured; only names in /etc/hosts are found");
             without_resolver(below())
         }
     }

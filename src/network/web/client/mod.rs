@@ -23,11 +23,11 @@ const MAX_IDLE_PER_HOST: usize = 32;
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Whether a connection to an address is allowed.
-pub(crate) type IpFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+pub type IpFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
 /// Settings of a [`Client`].
 #[derive(Clone)]
-pub(crate) struct ClientOptions {
+pub struct ClientOptions {
     /// Certificates to trust beside the system's: authorities, or a server's self-signed one.
     pub ca_file: Option<PathBuf>,
     /// Restricts the addresses to connect to, both literal ones and those that DNS returns.
@@ -55,12 +55,12 @@ impl Default for ClientOptions {
 
 /// An HTTP client. Clones share its connections.
 #[derive(Clone)]
-pub(crate) struct Client(Arc<legacy::Client<Connector, Body>>);
+pub struct Client(Arc<legacy::Client<Connector, Body>>);
 
 impl Client {
     /// Reads the CA file, if there is one. The system's roots are read for the first TLS
     /// connection.
-    pub(crate) fn new(options: ClientOptions) -> Result<Client, WebError> {
+    pub fn new(options: ClientOptions) -> Result<Client, WebError> {
         let client = legacy::Client::builder(TokioExecutor::new())
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
@@ -71,7 +71,7 @@ impl Client {
     }
 
     /// Sends a request with an absolute URI. Only connecting has a time limit.
-    pub(crate) async fn send(&self, mut request: Request) -> Result<Response, WebError> {
+    pub async fn send(&self, mut request: Request) -> Result<Response, WebError> {
         const AGENT: &str = concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"));
         request
             .headers_mut()

@@ -87,13 +87,13 @@ pub(super) fn spawn(
             biased;
             () = state.activity.abort.cancelled() => {}
             phase = state.timed_out() => {
-                tracing::debug!(?remote, ?phase, "a connection timed out");
+                debug!(?remote, ?phase, "a connection timed out");
             }
             () = state.stopped(&group) => {}
             ended = state.run(Socket::new(stream, slot)) => match ended {
                 // The socket is closed by now, unless a handler has it.
                 Ok(()) => state.activity.upgraded.store(true, Relaxed),
-                Err(error) => tracing::debug!(?remote, %error, "a connection failed"),
+                Err(error) => debug!(?remote, %error, "a connection failed"),
             },
         }
         drop(tracker_token);

@@ -37,15 +37,15 @@ use crate::base::{
 };
 use table::Table;
 
-pub(crate) use socket::Listener;
-pub(crate) use tls::Tls;
+pub use socket::Listener;
+pub use tls::Tls;
 
 /// Concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 128;
 
 /// Limits of a [`Server`].
 #[derive(Clone, Debug)]
-pub(crate) struct ServerOptions {
+pub struct ServerOptions {
     pub tls: Option<Tls>,
     /// Maximum number of open connections. It is capped at two thirds of the open-file limit.
     pub max_connections: usize,
@@ -80,26 +80,23 @@ impl Default for ServerOptions {
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Remote {
+pub enum Remote {
     Tcp(SocketAddr),
     Unix { uid: Option<u32> },
 }
 
 /// The connection that a request came on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Connection {
+pub struct Connection {
     pub remote: Remote,
     pub tls: bool,
 }
 
 /// Answers requests. An HTTP/2 request has its authority copied to the `Host` header.
-pub(crate) type Handler =
-    Arc<dyn Fn(Request, Connection) -> BoxFuture<'static, Response> + Send + Sync>;
+pub type Handler = Arc<dyn Fn(Request, Connection) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Wraps a function as a [`Handler`].
-pub(crate) fn handler<F>(
-    respond: impl Fn(Request, Connection) -> F + Send + Sync + 'static,
-) -> Handler
+pub fn handler<F>(respond: impl Fn(Request, Connection) -> F + Send + Sync + 'static) -> Handler
 where
     F: Future<Output = Response> + Send + 'static,
 {
@@ -108,7 +105,7 @@ where
 
 /// Counts and drains the connections of an accept loop. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Acceptor(Arc<AcceptorState>);
+pub struct Acceptor(Arc<AcceptorState>);
 
 #[derive(Debug, Default)]
 struct AcceptorState {
@@ -122,12 +119,12 @@ struct AcceptorState {
 
 impl Acceptor {
     /// Open connections, without those that were upgraded to another protocol.
-    pub(crate) fn connections(&self) -> usize {
+    pub fn connections(&self) -> usize {
         self.0.connections.len()
     }
 
     /// Requests whose response has not ended.
-    pub(crate) fn in_flight(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.0.in_flight.load(Relaxed)
     }
 
@@ -139,7 +136,7 @@ impl Acceptor {
 
     /// Stops accepting permanently and lets requests finish. Returns false if connections had to be
     /// aborted after `limit`.
-    pub(crate) async fn drain(&self, limit: Duration) -> bool {
+    pub async fn drain(&self, limit: Duration) -> bool {
         self.0.drain.cancel();
         self.0.connections.close();
 
@@ -155,7 +152,7 @@ impl Acceptor {
 
 /// A listener with its limits. Clones share both; the listener closes with the last one.
 #[derive(Clone)]
-pub(crate) struct Server {
+pub struct Server {
     /// The lock is fair, so acceptors take turns.
     listener: Arc<Mutex<Listener>>,
     table: Arc<Table>,
@@ -170,7 +167,7 @@ struct Protocol {
 }
 
 impl Server {
-    pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
+    pub fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
         let listener: Listener = listener.into();
         listener.raise_backlog();
 
@@ -200,7 +197,7 @@ impl Server {
     }
 
     /// Serves with one acceptor until `tasks` are stopped.
-    pub(crate) fn spawn(self, handler: Handler, tasks: &Tasks) {
+    pub fn spawn(self, handler: Handler, tasks: &Tasks) {
         let group = tasks.clone();
         tasks.spawn("accept", async move {
             self.accept(handler, &Acceptor::default(), &group).await
@@ -209,7 +206,7 @@ impl Server {
 
     /// Accepts until `acceptor` is drained or `tasks` are stopped. Each connection is one of
     /// `tasks`.
-    pub(crate) async fn accept(&self, handler: Handler, acceptor: &Acceptor, tasks: &Tasks) {
+    pub async fn accept(&self, handler: Handler, acceptor: &Acceptor, tasks: &Tasks) {
         let mut retry = Retry::new(retry::REQUEST);
         loop {
             let accepted = tokio::select! {
@@ -231,11 +228,11 @@ impl Server {
                         handler.clone(),
                         tasks,
                     ),
-                    None => tracing::debug!(?remote, "refused a connection: all others are busy"),
+                    None => debug!(?remote, "refused a connection: all others are busy"),
                 },
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    tracing::debug!(%error, "failed to accept a connection");
+                    debug!(%error, "failed to accept a connection");
                     if matches!(
                         Errno::from_io_error(&error),
                         Some(Errno::MFILE | Errno::NFILE)

@@ -28,7 +28,7 @@ pub(super) type Stream = Either<TcpStream, UnixStream>;
 
 /// A bound socket.
 #[derive(Debug)]
-pub(crate) enum Listener {
+pub enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
@@ -50,7 +50,7 @@ impl Listener {
         if let Listener::Tcp(listener) = self
             && let Err(error) = SockRef::from(listener).listen(BACKLOG)
         {
-            tracing::debug!(%error, "failed to raise the listen backlog");
+            debug!(%error, "failed to raise the listen backlog");
         }
     }
 

@@ -21,12 +21,12 @@ use crate::web::{WebError, crypto, pem};
 
 /// TLS for a listener, with HTTP/2 and HTTP/1.1.
 #[derive(Clone)]
-pub(crate) struct Tls(pub(super) TlsAcceptor);
+pub struct Tls(pub(super) TlsAcceptor);
 
 impl Tls {
     /// Reads a certificate chain and its key from PEM files. Each handshake uses the last usable
     /// pair in them.
-    pub(crate) fn load(certificate: &Path, key: &Path) -> Result<Tls, WebError> {
+    pub fn load(certificate: &Path, key: &Path) -> Result<Tls, WebError> {
         let files = Files {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
@@ -116,14 +116,14 @@ impl ResolvesServerCert for Reloading {
         if std::mem::replace(known, version) != version {
             match self.files.read() {
                 Ok(renewed) => {
-                    tracing::info!(
+                    info!(
                         file = %self.files.certificate.display(),
                         "reloaded the TLS certificate"
                     );
                     *pair = renewed;
                 }
                 Err(error) => {
-                    tracing::warn!(
+                    warn!(
                         %error,
                         "failed to reload the TLS certificate; keeping the previous one"
                     );

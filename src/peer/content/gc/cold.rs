@@ -22,7 +22,8 @@ const PAGE_SIZE: usize = 1 << 17;
 impl Content {
     /// Selects about `bytes` of the coldest blocks that a collection would keep, and returns them
     /// with their total size. Nothing is removed.
-    pub(crate) async fn cold_blocks(&self, bytes: u64) -> Result<(Vec<Cid>, u64), ContentError> {
+    #[doc(hidden)]
+    pub async fn cold_blocks(&self, bytes: u64) -> Result<(Vec<Cid>, u64), ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let content = self.offline();
         let runtime = Handle::current();
@@ -42,7 +43,8 @@ impl Content {
     }
 
     /// The stored blocks of these pins.
-    pub(crate) fn blocks_of(&self, pins: &[Pin]) -> PinnedBlocks {
+    #[doc(hidden)]
+    pub fn blocks_of(&self, pins: &[Pin]) -> PinnedBlocks {
         PinnedBlocks {
             source: self.source(Cid::default()).offline(),
             roots: pins.iter().rev().map(|pin| (pin.cid, pin.kind)).collect(),
@@ -54,7 +56,7 @@ impl Content {
 
 /// Lists blocks in the order in which files are read. It takes links from the store, and so reads
 /// no archive.
-pub(crate) struct PinnedBlocks {
+pub struct PinnedBlocks {
     source: BlockSource,
     /// The roots to visit, in reverse order.
     roots: Vec<(Cid, PinKind)>,
@@ -64,7 +66,7 @@ pub(crate) struct PinnedBlocks {
 
 impl PinnedBlocks {
     /// The same walk, in which a missing block is listed as one without links.
-    pub(crate) fn skipping_missing(self) -> Self {
+    pub fn skipping_missing(self) -> Self {
         PinnedBlocks {
             skips_missing: true,
             ..self
@@ -72,7 +74,7 @@ impl PinnedBlocks {
     }
 
     /// The next blocks. A missing one is an error.
-    pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Cid>>, ContentError> {
+    pub async fn next_page(&mut self) -> Result<Option<Vec<Cid>>, ContentError> {
         let mut page = Vec::new();
         while page.len() < PAGE_SIZE {
             tokio::task::consume_budget().await;

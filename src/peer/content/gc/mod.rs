@@ -29,12 +29,10 @@ use tokio::{
     },
 };
 
+pub use self::cold::PinnedBlocks;
 pub(super) use self::needed::SharedNeeds;
 use self::needed::{Clearance, Cleared};
-pub(crate) use self::{
-    cold::PinnedBlocks,
-    needed::{ClusterNeeds, Unknown},
-};
+pub use self::needed::{ClusterNeeds, Unknown};
 use super::{
     Content, ContentError, PinEntry,
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},
@@ -526,21 +524,21 @@ impl CollectionRun {
                 () = self.sender.closed() => Ok(Default::default()),
             }
         })?;
-        tracing::info!(
+        info!(
             removed,
             disk_bytes = compacted.removed_bytes,
             "garbage was collected"
         );
 
         if let Err(error) = self.runtime.block_on(self.content.prune_lists()) {
-            tracing::warn!(%error, "failed to unlist the roots of removed content");
+            warn!(%error, "failed to unlist the roots of removed content");
         }
 
         let Some(archive) = blocks.archive() else {
             return Ok(());
         };
         if pins_lack_blocks {
-            tracing::warn!(
+            warn!(
                 "skipped reclaiming packs, as they may contain pinned blocks that are missing; \
                  run `ipfs-kit pin verify`"
             );

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// What a deletion has to know of the node's cluster.
-pub(crate) trait ClusterNeeds: Send + Sync {
+pub trait ClusterNeeds: Send + Sync {
     fn is_member(&self) -> bool;
 
     /// Those of `blocks` that a pin without a complete copy needs.
@@ -31,7 +31,7 @@ pub(crate) trait ClusterNeeds: Send + Sync {
 pub(in crate::content) type SharedNeeds = Arc<OnceLock<Box<dyn ClusterNeeds>>>;
 
 /// Why it is unknown which blocks the cluster needs.
-pub(crate) enum Unknown {
+pub enum Unknown {
     /// The leader has not answered.
     Unanswered(String),
     /// The leader has answered that a pin may need any block.
@@ -40,7 +40,8 @@ pub(crate) enum Unknown {
 
 impl Content {
     /// Makes all deletions ask the cluster first.
-    pub(crate) fn set_cluster_needs(&self, needs: Box<dyn ClusterNeeds>) {
+    #[doc(hidden)]
+    pub fn set_cluster_needs(&self, needs: Box<dyn ClusterNeeds>) {
         self.cluster_needs.get_or_init(|| needs);
     }
 }

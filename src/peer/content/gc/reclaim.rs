@@ -35,7 +35,7 @@ const SWEEP_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const FULL_PERCENT: u8 = 1;
 
 #[derive(Default)]
-pub(crate) struct Reclaimed {
+pub struct Reclaimed {
     /// The number of removed blocks.
     pub blocks: usize,
     /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a
@@ -48,7 +48,8 @@ pub(crate) struct Reclaimed {
 impl Content {
     /// Removes the blocks that only the `due` released roots reach, and that no pin needs.
     /// `abandoned` has those of them whose copy did not fit here, and that no member is copying.
-    pub(crate) async fn reclaim(
+    #[doc(hidden)]
+    pub async fn reclaim(
         &self,
         due: Vec<ListedRoot>,
         abandoned: HashSet<Cid>,
@@ -72,7 +73,8 @@ impl Content {
 
     /// Frees the disk space of removed blocks, compacting more aggressively while fewer than
     /// `wanted` bytes are free.
-    pub(crate) async fn compact_for(&self, wanted: u64) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn compact_for(&self, wanted: u64) -> Result<(), ContentError> {
         let blocks = self.repo.blocks();
         blocks.compact(TIDY_PERCENT).await?;
 
@@ -87,13 +89,15 @@ impl Content {
     }
 
     /// Frees the disk space of removed blocks as if the storage limit were near.
-    pub(crate) async fn compact_closely(&self) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn compact_closely(&self) -> Result<(), ContentError> {
         self.repo.blocks().compact(NEAR_LIMIT_PERCENT).await?;
         Ok(())
     }
 
     /// Frees the space of removed blocks in the archive.
-    pub(crate) async fn reclaim_packs(&self) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn reclaim_packs(&self) -> Result<(), ContentError> {
         let Some(archive) = self.repo.blocks().archive() else {
             return Ok(());
         };

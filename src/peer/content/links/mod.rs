@@ -26,7 +26,7 @@ const MAX_PENDING_LINKS: usize = if cfg!(test) { 200_000 } else { 2_000_000 };
 
 /// How a walk treats a block that several links lead to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeats {
+pub enum Repeats {
     /// One visit, for the link that is read first. This queues the fewest links.
     SkipQueued,
     /// One visit, at the block's first position in depth-first order, as in a CAR.
@@ -37,7 +37,7 @@ pub(crate) enum Repeats {
 
 /// A depth-first walk, with the links of a block in their order. `T` is the caller's note on a
 /// queued link.
-pub(crate) struct LinkWalk<T = ()> {
+pub struct LinkWalk<T = ()> {
     /// The links to visit, in reverse order.
     pending: Vec<(Cid, T)>,
     seen: CidSet,
@@ -46,7 +46,7 @@ pub(crate) struct LinkWalk<T = ()> {
 }
 
 impl<T> LinkWalk<T> {
-    pub(crate) fn new(repeats: Repeats) -> Self {
+    pub fn new(repeats: Repeats) -> Self {
         LinkWalk {
             pending: Vec::new(),
             seen: CidSet::default(),
@@ -56,7 +56,7 @@ impl<T> LinkWalk<T> {
     }
 
     /// The same walk with another limit of queued links.
-    pub(crate) fn with_limit(self, max_pending: usize) -> Self {
+    pub fn with_limit(self, max_pending: usize) -> Self {
         LinkWalk {
             max_pending,
             ..self
@@ -64,14 +64,14 @@ impl<T> LinkWalk<T> {
     }
 
     /// Makes `root` the next block. Blocks of earlier roots count as repeats.
-    pub(crate) fn add_root(&mut self, root: Cid, note: T) {
+    pub fn add_root(&mut self, root: Cid, note: T) {
         if self.should_queue(&root) {
             self.pending.push((root, note));
         }
     }
 
     /// Queues the links of the block that is being visited.
-    pub(crate) fn follow_noted(
+    pub fn follow_noted(
         &mut self,
         links: impl IntoIterator<Item = (Cid, T)>,
     ) -> Result<(), DagError> {
@@ -101,12 +101,12 @@ impl<T> LinkWalk<T> {
     }
 
     /// The number of queued links.
-    pub(crate) fn queued(&self) -> usize {
+    pub fn queued(&self) -> usize {
         self.pending.len()
     }
 
     /// The next block to visit.
-    pub(crate) fn pop(&mut self) -> Option<(Cid, T)> {
+    pub fn pop(&mut self) -> Option<(Cid, T)> {
         loop {
             let (cid, note) = self.pending.pop()?;
             if self.repeats != Repeats::SkipVisited || self.seen.insert(&cid) {
@@ -117,7 +117,7 @@ impl<T> LinkWalk<T> {
 
     /// The next `count` queued links, for reading ahead. Skips known repeats, and links whose note
     /// is not `wanted`.
-    pub(crate) fn upcoming(
+    pub fn upcoming(
         &mut self,
         count: usize,
         wanted: impl Fn(&T) -> bool,

@@ -29,7 +29,7 @@ const FORMAT: u32 = 2;
 const MAX_FILES: usize = 256;
 const MAX_BYTES: u64 = 1 << 30;
 
-pub(crate) struct FileCache {
+pub struct FileCache {
     /// The cache file; `None` for a user without a home directory.
     path: Option<PathBuf>,
     /// The root of the last upload.
@@ -84,7 +84,7 @@ impl FileCache {
     pub fn save(&self, scan: &Scan) {
         let Some(path) = &self.path else { return };
         if let Err(error) = replace(path, &self.encode(scan)) {
-            tracing::info!(
+            info!(
                 %error,
                 path = %path.display(),
                 "failed to write the upload cache; the next upload will hash the files again"

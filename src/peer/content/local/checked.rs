@@ -14,7 +14,7 @@ use crate::base::{platform, time};
 const REREAD_TIME: Duration = Duration::from_secs(5);
 
 /// A file that is read from its start to its end, and then [verified](CheckedFile::verify).
-pub(crate) struct CheckedFile {
+pub struct CheckedFile {
     file: File,
     /// `None` for a pipe or a device.
     stamp: Option<Stamp>,

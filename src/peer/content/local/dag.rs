@@ -37,7 +37,7 @@ struct OpenFolder {
     has_folder: bool,
 }
 
-pub(crate) struct LocalDag {
+pub struct LocalDag {
     pub root: Cid,
     /// The bytes of all blocks, with repeats.
     pub tsize: u64,

@@ -32,7 +32,7 @@ pub(crate) type OnRead<'a> = &'a dyn Fn(u64) -> Result<(), ContentError>;
 
 /// The result of hashing a file.
 #[derive(Clone)]
-pub(crate) struct Hashed {
+pub struct Hashed {
     pub cid: Cid,
     pub tsize: u64,
     /// The encoded list of its leaves. Empty for a file of one block, and for one that a node has
@@ -57,7 +57,7 @@ impl Hashed {
 
 /// Hashes the files whose slots in `known` are empty; it has one for each file of the scan. Results
 /// from before an error are kept.
-pub(crate) fn hash_missing(
+pub fn hash_missing(
     scan: &Scan,
     known: &mut [Option<Hashed>],
     options: &AddOptions,

@@ -12,9 +12,10 @@ mod file;
 mod scan;
 mod write_back;
 
-pub(crate) use cache::FileCache;
-pub(crate) use checked::CheckedFile;
-pub(crate) use dag::LocalDag;
-pub(crate) use file::{Hashed, OnRead, hash_missing};
-pub(crate) use scan::{Scan, Stamp};
-pub(crate) use write_back::write_back;
+pub use cache::FileCache;
+pub use checked::CheckedFile;
+pub use dag::LocalDag;
+pub(crate) use file::OnRead;
+pub use file::{Hashed, hash_missing};
+pub use scan::{Scan, Stamp};
+pub use write_back::write_back;

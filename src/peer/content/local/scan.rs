@@ -19,7 +19,7 @@ const DIRTY_NS: i64 = 600 * SECOND_NS;
 /// Equal stamps mean equal content, if the first one [is settled](Stamp::is_settled) and the file
 /// was [written back](super::write_back()) before it was read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub struct Stamp {
     pub size: u64,
     pub inode: u64,
     pub mtime_ns: i64,
@@ -61,7 +61,7 @@ impl Stamp {
     }
 }
 
-pub(crate) struct LocalFile {
+pub struct LocalFile {
     /// The path within the upload, starting with the name of its root.
     pub name: Vec<u8>,
     pub path: PathBuf,
@@ -86,7 +86,7 @@ pub(super) enum Item {
     File(usize),
 }
 
-pub(crate) struct Scan {
+pub struct Scan {
     pub files: Vec<LocalFile>,
     pub(super) items: Vec<Item>,
     pub(super) began_ms: u64,

@@ -25,7 +25,7 @@ const MAX_SINGLE_SYNCS: usize = 64;
 
 /// Writes the dirty pages of files to their disks. Returns for each file whether every later write
 /// will change its stamp.
-pub(crate) fn write_back(paths: &[impl AsRef<Path>]) -> Vec<bool> {
+pub fn write_back(paths: &[impl AsRef<Path>]) -> Vec<bool> {
     let now_ms = time::unix_ms();
     let mut is_tracked = vec![false; paths.len()];
     let mut devices = BTreeMap::new();

@@ -28,7 +28,8 @@ pub use error::MfsError;
 pub use ops::{CpOptions, DirOptions, NodeStyle};
 pub use path::FilesPath;
 pub use read::{FilesEntry, FilesStat};
-pub(crate) use write::WriteMode;
+#[doc(hidden)]
+pub use write::WriteMode;
 pub use write::WriteOptions;
 
 use super::{Content, ContentError, block_source::empty_dir};

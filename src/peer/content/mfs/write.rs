@@ -39,7 +39,7 @@ pub struct WriteOptions {
 
 /// The options of a write that depend on the file's state, and so are applied under its lock.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct WriteMode {
+pub struct WriteMode {
     /// Write at the file's end instead of at the offset.
     pub append: bool,
     /// Fail if the file exists.
@@ -93,7 +93,8 @@ impl Mfs {
 
     /// As [`Mfs::write`]. Concurrent appends all take effect, and of concurrent exclusive writes
     /// only one does.
-    pub(crate) async fn write_in_mode(
+    #[doc(hidden)]
+    pub async fn write_in_mode(
         &self,
         path: &FilesPath,
         options: &WriteOptions,

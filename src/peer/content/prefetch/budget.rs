@@ -22,7 +22,7 @@ const CONCURRENT_ROOTS: usize = 32;
 /// The budget of concurrent calls of [`Content::prefetch`], granted in the order of the calls.
 /// Clones share it.
 #[derive(Clone)]
-pub(crate) struct PrefetchBudget(pub(super) Arc<Semaphore>);
+pub struct PrefetchBudget(pub(super) Arc<Semaphore>);
 
 impl Default for PrefetchBudget {
     fn default() -> Self {
@@ -67,11 +67,8 @@ impl Content {
     /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the
     /// budget; a link to a stored block counts as complete. Errors when more arrives than the links
     /// declare. Nothing is synced or protected.
-    pub(crate) async fn prefetch(
-        &self,
-        root: Cid,
-        budget: &PrefetchBudget,
-    ) -> Result<(), ContentError> {
+    #[doc(hidden)]
+    pub async fn prefetch(&self, root: Cid, budget: &PrefetchBudget) -> Result<(), ContentError> {
         let source = self.source(root);
         let (_, links) = open(&source.clone().reading(), root, Follow::Links).await?;
 

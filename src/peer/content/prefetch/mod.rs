@@ -16,7 +16,7 @@ use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::budget::PrefetchBudget;
+pub use self::budget::PrefetchBudget;
 use self::window::{
     FetchedBlock, MIN_BLOCK_BYTES, PrefetchStep, PrefetchWindow, SizedLink, WINDOW_BYTES,
 };
@@ -91,7 +91,7 @@ impl BlockPrefetch {
             let follow = self.follow;
             session.spawn("prefetch", async move {
                 if let Err(error) = run(&source, &reader, root, follow).await {
-                    tracing::debug!(%root, %error, "prefetch stopped; the reader fetches the rest");
+                    debug!(%root, %error, "prefetch stopped; the reader fetches the rest");
                 }
             })
         });

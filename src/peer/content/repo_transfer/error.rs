@@ -86,7 +86,8 @@ pub enum TransferError {
 }
 
 impl TransferError {
-    pub(crate) fn origin(from: impl Into<String>, reason: impl ToString) -> Self {
+    #[doc(hidden)]
+    pub fn origin(from: impl Into<String>, reason: impl ToString) -> Self {
         TransferError::Origin {
             from: from.into(),
             reason: reason.to_string(),

@@ -59,7 +59,7 @@ const MAX_LISTED: usize = 1000;
 const MANIFEST: &str = "repo.json";
 const PINS: &str = "pins.jsonl";
 const BLOCKS: &str = "blocks.car";
-pub(crate) const STATE_FILE: &str = "state.bin";
+pub const STATE_FILE: &str = "state.bin";
 const KEYS: &str = "keys";
 const IDENTITY: &str = "identity.key";
 
@@ -222,7 +222,8 @@ impl ExportWriter {
     }
 
     /// The path at which the caller writes and syncs the [`STATE_FILE`].
-    pub(crate) fn state_path(&self) -> PathBuf {
+    #[doc(hidden)]
+    pub fn state_path(&self) -> PathBuf {
         self.partial.join(STATE_FILE)
     }
 
@@ -416,7 +417,8 @@ impl ExportFolder {
     }
 
     /// The same export without these recursive pins, by root and name.
-    pub(crate) fn without_pins(self, ignored_pins: HashSet<(Cid, Option<String>)>) -> ExportFolder {
+    #[doc(hidden)]
+    pub fn without_pins(self, ignored_pins: HashSet<(Cid, Option<String>)>) -> ExportFolder {
         ExportFolder {
             ignored_pins,
             ..self
@@ -428,7 +430,8 @@ impl ExportFolder {
     }
 
     /// Opens the export's [`STATE_FILE`]; exports of older builds have none.
-    pub(crate) fn state(&self) -> Result<Option<File>, ContentError> {
+    #[doc(hidden)]
+    pub fn state(&self) -> Result<Option<File>, ContentError> {
         if !self.has_state {
             return Ok(None);
         }

@@ -293,7 +293,7 @@ mod tests {
 
     fn unpacked() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kubo-repo.tar.gz");
+        let archive = test_support::checkout().join("tests/fixtures/kubo-repo.tar.gz");
         let status = Command::new("tar")
             .arg("-xzf")
             .arg(archive)

@@ -45,7 +45,8 @@ use serde::{Deserialize, Serialize};
 
 pub use error::TransferError;
 pub use export::{ExportPiece, Exported};
-pub(crate) use export_folder::STATE_FILE;
+#[doc(hidden)]
+pub use export_folder::STATE_FILE;
 pub use export_folder::{ExportFolder, ExportWriter, Manifest, PinRow};
 pub use kubo::{KuboFolder, KuboKeys, NamedKey};
 
@@ -138,9 +139,11 @@ pub struct Skipped {
 
 impl Skipped {
     /// The value of `what` for a key.
-    pub(crate) const KEY: &str = "key";
+    #[doc(hidden)]
+    pub const KEY: &str = "key";
 
-    pub(crate) fn is_key(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_key(&self) -> bool {
         self.what == Self::KEY
     }
 }

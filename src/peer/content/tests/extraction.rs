@@ -83,7 +83,7 @@ async fn a_tar_stream_is_what_get_writes() {
             assert!(status.success());
             assert_eq!(listing(&fixture.path("by-tar").join(name)), listing(&root));
         }
-        Err(_) => dag::vectors::loudly("SKIPPED: no tar on this machine"),
+        Err(_) => test_support::loudly("SKIPPED: no tar on this machine"),
     }
 }
 

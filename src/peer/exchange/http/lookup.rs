@@ -87,7 +87,7 @@ async fn connect(
 ) {
     let is_reached = !addrs.is_empty() && inner.net.peers().connect_peer(peer, addrs).await.is_ok();
     if !is_reached && let Err(error) = inner.http.routing.connect(peer).await {
-        tracing::debug!(%peer, %error, "failed to connect to a provider from a delegated router");
+        debug!(%peer, %error, "failed to connect to a provider from a delegated router");
         return inner.routing.note(peer, Observation::DialFailed);
     }
 

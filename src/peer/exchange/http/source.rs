@@ -42,8 +42,8 @@ pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
 
     while let Err(failure) = serve(&inner, &source, &mut pace).await {
         match failure {
-            Failure::WrongBytes => tracing::warn!(%url, %id, %failure, "banned an HTTP source"),
-            _ => tracing::debug!(%url, %failure, "an HTTP source failed"),
+            Failure::WrongBytes => warn!(%url, %id, %failure, "banned an HTTP source"),
+            _ => debug!(%url, %failure, "an HTTP source failed"),
         }
         inner.routing.note(id, failure.observation());
         inner.with_client(|client, now| client.disconnected(&id, now));

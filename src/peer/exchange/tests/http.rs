@@ -417,14 +417,9 @@ async fn a_provider_is_asked_over_tls_if_its_address_passes_the_filter_after_dns
         ..Default::default()
     };
 
-    let server = Node::using(
-        options.clone(),
-        Connectivity {
-            profile: Profile::Server,
-            ..Default::default()
-        },
-    )
-    .await;
+    let mut connectivity = Connectivity::default();
+    connectivity.profile = Profile::Server;
+    let server = Node::using(options.clone(), connectivity).await;
     server
         .fails_with(want[0].cid(), "blocked by the address filter")
         .await;

@@ -25,7 +25,7 @@ const HIDDEN: &str = "(hidden)";
 
 /// A URL to which paths are appended. It is formatted as its origin, so no log has its path.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     base: Arc<str>,
     id: PeerId,
     /// Whether this is a router that is asked only for providers, not for peers or names.
@@ -38,7 +38,7 @@ pub(crate) fn is_endpoint(id: &PeerId) -> bool {
 }
 
 /// A URL for display: without its path, unless that is one of the protocols' own.
-pub(crate) fn hide_path(url: &str) -> String {
+pub fn hide_path(url: &str) -> String {
     let host = url.find("://").map_or(0, |scheme| scheme + "://".len());
     let Some(slash) = url[host..].find('/') else {
         return url.to_owned();
@@ -92,7 +92,7 @@ impl Endpoint {
 
     /// Parses a gateway's URL, with or without `/ipfs`. The error is a noun phrase that describes
     /// the invalid text.
-    pub(crate) fn gateway(text: &str) -> Result<Endpoint, String> {
+    pub fn gateway(text: &str) -> Result<Endpoint, String> {
         let url = normalize(text)?;
         Ok(Endpoint::new(
             strip_path_suffix(&url, "/ipfs").unwrap_or(&url),
@@ -102,7 +102,7 @@ impl Endpoint {
 
     /// A router's URL, with or without `/routing/v1`. With `/routing/v1/providers` it is asked for
     /// providers only.
-    pub(crate) fn router(text: &str) -> Result<Endpoint, String> {
+    pub fn router(text: &str) -> Result<Endpoint, String> {
         let url = normalize(text)?;
         let providers_only = strip_path_suffix(&url, &format!("{ROUTING_PATH}/providers"));
         let root = providers_only
@@ -116,7 +116,7 @@ impl Endpoint {
 
     /// The URL of `/HOST/tcp/PORT/tls/http` or `…/https`. Plain HTTP would let anyone aim requests
     /// at any server nearby.
-    pub(crate) fn provider(address: &Multiaddr) -> Option<Endpoint> {
+    pub fn provider(address: &Multiaddr) -> Option<Endpoint> {
         let parts: Vec<_> = address
             .iter()
             .filter(|part| !matches!(part, Protocol::P2p(_)))
@@ -148,12 +148,12 @@ impl Endpoint {
 
     /// The id under which the endpoint's reputation is kept. It is not the peer id of a provider
     /// record, because a forged record could then get that peer banned.
-    pub(crate) fn id(&self) -> PeerId {
+    pub fn id(&self) -> PeerId {
         self.id
     }
 
     /// The URL without its path, which may hold an access key.
-    pub(crate) fn origin(&self) -> &str {
+    pub fn origin(&self) -> &str {
         self.base
             .match_indices('/')
             .nth(2)

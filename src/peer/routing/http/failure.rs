@@ -12,7 +12,7 @@ use crate::{
 
 /// A failure of an HTTP service. A response that it lacks a block or a record is not a failure.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     #[error(transparent)]
     Transport(#[from] WebError),
     #[error("request timed out")]

@@ -25,7 +25,7 @@ impl HttpRouting {
     }
 
     /// The providers that the routers return. A peer may have several records.
-    pub(crate) fn providers_at_routers(&self, cid: &Cid) -> BoxStream<'static, PeerRecord> {
+    pub fn providers_at_routers(&self, cid: &Cid) -> BoxStream<'static, PeerRecord> {
         stream::select_all(self.routers_for(cid).map(|router| router.providers(cid))).boxed()
     }
 
@@ -42,7 +42,7 @@ impl HttpRouting {
     }
 
     /// Up to `limit` providers from the DHT and the routers, each once.
-    pub(crate) async fn find_providers(
+    pub async fn find_providers(
         &self,
         cid: &Cid,
         limit: usize,
@@ -69,7 +69,7 @@ impl HttpRouting {
     }
 
     /// A peer's addresses, from the DHT or a router.
-    pub(crate) async fn find_peer(&self, peer: PeerId) -> Result<Vec<Multiaddr>, NetError> {
+    pub async fn find_peer(&self, peer: PeerId) -> Result<Vec<Multiaddr>, NetError> {
         first_success(
             self.0.net.dht().find_peer(peer).boxed(),
             self.peer_at_routers(peer).boxed(),
@@ -78,7 +78,7 @@ impl HttpRouting {
     }
 
     /// Connects to a peer at its known addresses, or at those that the DHT or a router has.
-    pub(crate) async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
+    pub async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
         let net = &self.0.net;
         let delegated = async {
             let addrs = self.peer_at_routers(peer).await?;

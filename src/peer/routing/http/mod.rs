@@ -8,7 +8,7 @@
 mod endpoint;
 mod failure;
 mod lookups;
-pub(crate) mod records;
+pub mod records;
 mod router;
 
 use std::{fmt, num::NonZeroUsize, path::PathBuf, sync::Arc, time::Duration};
@@ -28,9 +28,10 @@ use crate::{
     web::{Client, ClientOptions, IpFilter, Response, WebError},
 };
 
-pub(crate) use endpoint::{Endpoint, hide_path, is_endpoint};
+pub(crate) use endpoint::is_endpoint;
+pub use endpoint::{Endpoint, hide_path};
 pub(crate) use failure::Failure;
-pub(crate) use router::Router;
+pub use router::Router;
 
 /// The media type of a block.
 pub(crate) const RAW_BLOCK: &str = "application/vnd.ipld.raw";
@@ -45,7 +46,7 @@ const MAX_REMEMBERED: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 
 /// The HTTP services configured by the operator or the profile.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HttpOptions {
+pub struct HttpOptions {
     pub routers: Vec<Endpoint>,
     pub gateways: Vec<Endpoint>,
     pub ca_file: Option<PathBuf>,
@@ -55,7 +56,7 @@ pub(crate) struct HttpOptions {
 
 /// The kind of a configured service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServiceKind {
+pub enum ServiceKind {
     Router,
     Gateway,
 }
@@ -71,14 +72,14 @@ impl fmt::Display for ServiceKind {
 
 /// A configured router or gateway.
 #[derive(Clone, Debug)]
-pub(crate) struct Service {
+pub struct Service {
     pub kind: ServiceKind,
     pub endpoint: Endpoint,
 }
 
 /// Asks routers, gateways and HTTP providers. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct HttpRouting(Arc<Inner>);
+pub struct HttpRouting(Arc<Inner>);
 
 struct Inner {
     net: Net,
@@ -95,11 +96,7 @@ struct Inner {
 
 impl HttpRouting {
     /// Creates the clients without connecting. Fails only if the CA file is unusable.
-    pub(crate) fn new(
-        net: Net,
-        routing: Routing,
-        options: HttpOptions,
-    ) -> Result<HttpRouting, WebError> {
+    pub fn new(net: Net, routing: Routing, options: HttpOptions) -> Result<HttpRouting, WebError> {
         let client = |is_configured| {
             let peers = net.peers().clone();
             let filter: IpFilter = Arc::new(move |ip| peers.may_contact(ip, is_configured));
@@ -133,16 +130,16 @@ impl HttpRouting {
         })))
     }
 
-    pub(crate) fn options(&self) -> &HttpOptions {
+    pub fn options(&self) -> &HttpOptions {
         &self.0.options
     }
 
-    pub(crate) fn routers(&self) -> &[Arc<Router>] {
+    pub fn routers(&self) -> &[Arc<Router>] {
         &self.0.routers
     }
 
     /// The routers, then the gateways.
-    pub(crate) fn services(&self) -> Vec<Service> {
+    pub fn services(&self) -> Vec<Service> {
         let service_of = |kind| {
             move |endpoint: &Endpoint| Service {
                 kind,
@@ -165,14 +162,14 @@ impl HttpRouting {
 
     /// Converts a provider's HTTPS address to an endpoint, and remembers it for
     /// [`HttpRouting::describe`]. `None` for other addresses.
-    pub(crate) fn provider_at(&self, address: &Multiaddr) -> Option<Endpoint> {
+    pub fn provider_at(&self, address: &Multiaddr) -> Option<Endpoint> {
         let endpoint = Endpoint::provider(address)?;
         self.providers().put(endpoint.id(), endpoint.clone());
         Some(endpoint)
     }
 
     /// The URL that a reputation id belongs to; `None` if it is a peer's id.
-    pub(crate) fn describe(&self, id: &PeerId) -> Option<String> {
+    pub fn describe(&self, id: &PeerId) -> Option<String> {
         if !is_endpoint(id) {
             return None;
         }
@@ -230,7 +227,7 @@ impl HttpRouting {
 
     /// Checks that a service responds like a router or a gateway, and returns its response time.
     /// The probe ignores the service's backoff, and a success ends the backoff.
-    pub(crate) async fn probe(&self, service: &Service) -> Result<Duration, Failure> {
+    pub async fn probe(&self, service: &Service) -> Result<Duration, Failure> {
         let began = time::now();
         let endpoint = &service.endpoint;
         let (path, media_type) = match service.kind {

@@ -10,11 +10,11 @@ use crate::{
     dag::cids,
 };
 
-pub(crate) const JSON: &str = "application/json";
-pub(crate) const NDJSON: &str = "application/x-ndjson";
-pub(crate) const IPNS_RECORD: &str = "application/vnd.ipfs.ipns-record";
+pub const JSON: &str = "application/json";
+pub const NDJSON: &str = "application/x-ndjson";
+pub const IPNS_RECORD: &str = "application/vnd.ipfs.ipns-record";
 /// Maximum number of records in one response.
-pub(crate) const MAX_RECORDS: usize = 100;
+pub const MAX_RECORDS: usize = 100;
 
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_ADDRESSES: usize = 32;
@@ -25,7 +25,7 @@ const UNKNOWN: &str = "unknown";
 
 /// A provider or another peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerRecord {
+pub struct PeerRecord {
     pub peer: PeerId,
     pub addrs: Vec<Multiaddr>,
     /// The peer's transfer protocols; empty if they are unknown.
@@ -78,7 +78,7 @@ impl PeerRecord {
         })
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let addrs: Vec<String> = self.addrs.iter().map(ToString::to_string).collect();
         json!({
             "Schema": "peer",
@@ -166,14 +166,14 @@ fn parse_lines(text: &[u8]) -> Vec<PeerRecord> {
 
 /// The parameters `filter-addrs` and `filter-protocols` (IPIP-484).
 #[derive(Debug, Default)]
-pub(crate) struct Filter {
+pub struct Filter {
     transports: Vec<String>,
     excluded: Vec<String>,
     protocols: Vec<String>,
 }
 
 impl Filter {
-    pub(crate) fn parse(query: &str) -> Filter {
+    pub fn parse(query: &str) -> Filter {
         let mut filter = Filter::default();
         for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
             for name in value
@@ -193,7 +193,7 @@ impl Filter {
     }
 
     /// The record with its matching addresses, if it passes.
-    pub(crate) fn apply(&self, mut record: PeerRecord) -> Option<PeerRecord> {
+    pub fn apply(&self, mut record: PeerRecord) -> Option<PeerRecord> {
         let speaks = |name: &String| {
             if record.protocols.is_empty() {
                 name == UNKNOWN

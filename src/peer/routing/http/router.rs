@@ -52,7 +52,7 @@ const PROTOCOL_FILTER: &str =
     "filter-protocols=transport-bitswap,transport-ipfs-gateway-http,unknown";
 
 /// A server of `/routing/v1`.
-pub(crate) struct Router {
+pub struct Router {
     pub(super) endpoint: Endpoint,
     client: Client,
     routing: Routing,
@@ -83,7 +83,7 @@ impl Router {
     }
 
     /// Whether the router is asked for peers and IPNS names as well as providers.
-    pub(crate) fn is_general(&self) -> bool {
+    pub fn is_general(&self) -> bool {
         !self.endpoint.providers_only
     }
 
@@ -252,7 +252,7 @@ impl Router {
 
         // Requests that fail together count once.
         if self.routing.usable(&self.endpoint.id()) {
-            tracing::info!(router = %self.endpoint, %failure, "a router failed");
+            info!(router = %self.endpoint, %failure, "a router failed");
             self.routing.note(self.endpoint.id(), failure.observation());
         }
     }

@@ -381,7 +381,7 @@ pub fn failure(request: &Parts, url: Url<'_>, error: &GatewayError) -> Response 
     } else {
         error.status()
     };
-    tracing::debug!(%status, path = url.path, ?error, "a request to the gateway failed");
+    debug!(%status, path = url.path, ?error, "a request to the gateway failed");
 
     let mut head = Head::new(status);
     head.set_static(header::CACHE_CONTROL, "no-store");

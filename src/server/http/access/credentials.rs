@@ -53,7 +53,7 @@ pub(super) fn presented(header: &[u8]) -> Option<SecretHash> {
 }
 
 /// Replaces the tokens in a text that may repeat a caller's input.
-pub(crate) fn redact(text: &str) -> String {
+pub fn redact(text: &str) -> String {
     let is_in_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let mut out = String::with_capacity(text.len());
 

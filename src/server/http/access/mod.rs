@@ -9,7 +9,7 @@ mod audit;
 mod bodies;
 mod cluster_tokens;
 mod credentials;
-pub(crate) mod owner;
+pub mod owner;
 mod rate;
 mod refusal;
 mod scope;
@@ -29,10 +29,11 @@ use serde_json::json;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
 pub(crate) use audit::FormArgs;
-pub(crate) use credentials::redact;
-pub(crate) use scope::Scope;
-pub(crate) use token_file::read_token;
-pub(crate) use tokens::{Grant, TokenError, Tokens, new_secret};
+pub use credentials::redact;
+pub use scope::Scope;
+pub use token_file::read_token;
+pub(crate) use tokens::{Grant, TokenError};
+pub use tokens::{Tokens, new_secret};
 pub(crate) use work::Work;
 
 use super::{
@@ -128,7 +129,7 @@ impl FromRequestParts<Node> for MaybeClusterTokens {
 }
 
 /// The access rules of one API.
-pub(crate) struct Access {
+pub struct Access {
     options: AccessOptions,
     tokens: Tokens,
     cluster_tokens: Option<Arc<ClusterTokens>>,
@@ -211,7 +212,7 @@ impl Access {
         if let Err(why) = self.guard(route, &request) {
             // Other machines must not be able to fill the log.
             if !self.options.requires_token {
-                tracing::warn!(why, path = route.path, "request refused");
+                warn!(why, path = route.path, "request refused");
             }
             return Refusal::WebPage(why).into_response();
         }

@@ -15,7 +15,7 @@ const SECRET_BYTES: usize = 16;
 
 /// A file in the repo whose name contains a secret. It authorises one request, and is removed on
 /// drop.
-pub(crate) struct OwnerProof {
+pub struct OwnerProof {
     pub secret: String,
     _file: NamedTempFile,
 }

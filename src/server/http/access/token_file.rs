@@ -11,7 +11,7 @@ use crate::base::text_file;
 const MAX_BYTES: u64 = 16 * 1024;
 
 /// Reads a token file. The text is not trimmed.
-pub(crate) fn read_token(file: &Path) -> io::Result<String> {
+pub fn read_token(file: &Path) -> io::Result<String> {
     text_file::read_lossy(File::open(file)?, MAX_BYTES)
 }
 

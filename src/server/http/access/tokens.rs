@@ -36,7 +36,7 @@ const MAX_NAME_BYTES: usize = 48;
 
 /// Why tokens could not be read or changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TokenError {
+pub enum TokenError {
     #[error(
         "invalid token name: expected 1 to {MAX_NAME_BYTES} letters, digits, '-', '_', '.' or '@'"
     )]
@@ -88,7 +88,7 @@ impl HasKind for TokenError {
 
 /// A token without its secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Grant {
+pub struct Grant {
     pub name: String,
     pub scopes: BTreeSet<Scope>,
     pub created_ms: u64,
@@ -216,12 +216,12 @@ impl Token {
 }
 
 /// A random secret.
-pub(crate) fn new_secret() -> String {
+pub fn new_secret() -> String {
     credentials::secret(random::bytes())
 }
 
 /// A token in memory, which is revoked when this is dropped.
-pub(crate) struct TemporaryToken {
+pub struct TemporaryToken {
     secret: String,
     store: Arc<Store>,
 }
@@ -243,7 +243,7 @@ impl Drop for TemporaryToken {
 
 /// The tokens of a repo. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Tokens(Arc<Store>);
+pub struct Tokens(Arc<Store>);
 
 struct Store {
     path: PathBuf,

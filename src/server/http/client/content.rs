@@ -247,7 +247,8 @@ impl Client {
     }
 
     /// Adds `paths` in one request, as a multipart form that has all their bytes.
-    pub(crate) async fn add_form(
+    #[doc(hidden)]
+    pub async fn add_form(
         &self,
         paths: &[PathBuf],
         options: &AddOptions,
@@ -373,7 +374,8 @@ impl Client {
         self.get_observed(path, out, progress, None).await
     }
 
-    pub(crate) async fn get_observed(
+    #[doc(hidden)]
+    pub async fn get_observed(
         &self,
         path: &str,
         out: &Path,

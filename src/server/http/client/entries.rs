@@ -12,7 +12,8 @@ const MAX_ENTRIES: usize = 2_000_000;
 
 impl Client {
     /// Streams the selected entries at `path`, one [`EntryReply`] per line.
-    pub(crate) async fn entry_lines(
+    #[doc(hidden)]
+    pub async fn entry_lines(
         &self,
         path: &str,
         select: EntrySelection,
@@ -27,7 +28,8 @@ impl Client {
         .await
     }
 
-    pub(crate) async fn entries(
+    #[doc(hidden)]
+    pub async fn entries(
         &self,
         path: &str,
         select: EntrySelection,
@@ -48,7 +50,8 @@ impl Client {
     }
 
     /// Describes the file or folder at `path` itself.
-    pub(crate) async fn entry(&self, path: &str) -> Result<EntryReply, ClientError> {
+    #[doc(hidden)]
+    pub async fn entry(&self, path: &str) -> Result<EntryReply, ClientError> {
         let entry = self.entries(path, EntrySelection::Itself).await?.pop();
         entry.ok_or_else(|| ClientError::Malformed {
             reason: format!("the response has no entry for {path}"),
@@ -59,7 +62,7 @@ impl Client {
 impl EntryReply {
     /// The address by which to request this entry, which is at `path` below `root`. Only roots are
     /// announced, so the entry's own CID is used only if the API cannot take the path.
-    pub(crate) fn address(&self, root: &str, path: &[u8]) -> String {
+    pub fn address(&self, root: &str, path: &[u8]) -> String {
         let full_path = str::from_utf8(path)
             .ok()
             .map(|path| format!("{root}/{path}"));

@@ -34,7 +34,8 @@ enum ReadError {
 
 impl Client {
     /// As [`Client::call_kubo`], for a route that takes a file (`-` = standard input).
-    pub(crate) async fn call_kubo_with_file(
+    #[doc(hidden)]
+    pub async fn call_kubo_with_file(
         &self,
         path: &'static str,
         query: &[(&'static str, &str)],

@@ -9,7 +9,8 @@ use crate::{
 
 impl Client {
     /// Waits without a time limit until a job has ended, and reports its progress every second.
-    pub(crate) async fn wait_for_job(
+    #[doc(hidden)]
+    pub async fn wait_for_job(
         &self,
         id: &str,
         mut on_progress: impl FnMut(JobProgress),
@@ -47,7 +48,8 @@ impl Client {
     }
 
     /// Streams the output of a job's tasks; with `failed`, only that of failed ones.
-    pub(crate) async fn job_logs(
+    #[doc(hidden)]
+    pub async fn job_logs(
         &self,
         id: &str,
         follow: bool,

@@ -7,25 +7,24 @@
 
 mod content;
 mod dag;
-#[cfg(not(fuzzing))]
 mod entries;
 mod error;
 mod files;
 mod form;
-pub(crate) mod incremental;
-#[cfg(not(fuzzing))]
+#[doc(hidden)]
+pub mod incremental;
 mod jobs;
 mod kubo;
 mod list;
 mod pins;
 mod pool;
-#[cfg(not(fuzzing))]
-pub(crate) mod push;
+#[doc(hidden)]
+pub mod push;
 mod repo;
 mod repo_transfer;
-#[cfg(not(fuzzing))]
 mod subscriptions;
-pub(crate) mod survey;
+#[doc(hidden)]
+pub mod survey;
 mod transport;
 mod upload;
 
@@ -74,8 +73,8 @@ impl Client {
     }
 
     /// As [`Client::connect`], for a path that need not be UTF-8.
-    #[cfg(not(fuzzing))]
-    pub(crate) fn connect_socket(path: &Path) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn connect_socket(path: &Path) -> Result<Self, ClientError> {
         Ok(Client::with_link(Link::Remote(Box::new(Pool::of_socket(
             path,
         )?))))
@@ -115,25 +114,23 @@ impl Client {
     }
 
     /// The same client, which sends a caller's credentials in place of its own.
-    #[cfg(not(fuzzing))]
-    pub(crate) fn with_authorization(mut self, header: Option<&HeaderValue>) -> Self {
+    #[doc(hidden)]
+    pub fn with_authorization(mut self, header: Option<&HeaderValue>) -> Self {
         self.transport.authorization = header.cloned().map(Box::new);
         self
     }
 
-    #[cfg(not(fuzzing))]
-    pub(crate) fn uses_socket(&self) -> bool {
+    #[doc(hidden)]
+    pub fn uses_socket(&self) -> bool {
         matches!(&self.transport.link, Link::Remote(pool) if pool.is_socket())
     }
 
     /// Whether the node is known to run on this machine.
-    #[cfg(not(fuzzing))]
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.transport.link, Link::Local(..)) || self.uses_socket()
     }
 
     /// Whether the node is in this process and has stopped. Unlike a daemon, it still answers.
-    #[cfg(not(fuzzing))]
     pub(crate) fn node_has_stopped(&self) -> bool {
         matches!(&self.transport.link, Link::Local(_, tasks) if tasks.is_stopped())
     }
@@ -158,8 +155,8 @@ impl Client {
 
     /// The same client, which waits for replies without a limit, while the node keeps its own for
     /// missing blocks.
-    #[cfg(not(fuzzing))]
-    pub(crate) fn with_node_timeout(self) -> Self {
+    #[doc(hidden)]
+    pub fn with_node_timeout(self) -> Self {
         Client {
             limit: None,
             no_limit: false,
@@ -180,25 +177,29 @@ impl Client {
     }
 
     /// The same client, with the secret of an `OwnerProof` for its next job.
-    pub(crate) fn for_owner(mut self, secret: &str) -> Self {
+    #[doc(hidden)]
+    pub fn for_owner(mut self, secret: &str) -> Self {
         self.common_query.push(("owner", secret.into()));
         self
     }
 
     /// The same client, whose uploads the node keeps until they are pushed as versions.
-    pub(crate) fn for_push(mut self) -> Self {
+    #[doc(hidden)]
+    pub fn for_push(mut self) -> Self {
         self.common_query.push(("for-push", true.to_string()));
         self
     }
 
     /// Lets a private node fetch pins from outside its cluster.
-    pub(crate) fn with_outside(mut self) -> Self {
+    #[doc(hidden)]
+    pub fn with_outside(mut self) -> Self {
         self.common_query.push(("outside", true.to_string()));
         self
     }
 
     /// Reverts [`Client::with_cid_base`].
-    pub(crate) fn without_cid_base(mut self) -> Self {
+    #[doc(hidden)]
+    pub fn without_cid_base(mut self) -> Self {
         self.common_query.retain(|(name, _)| *name != "cid-base");
         self
     }

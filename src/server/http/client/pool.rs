@@ -49,7 +49,6 @@ impl Pool {
         )
     }
 
-    #[cfg(not(fuzzing))]
     pub fn is_socket(&self) -> bool {
         self.socket.is_some()
     }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The local files of a new version.
-pub(crate) struct PushFiles {
+pub struct PushFiles {
     pub path: PathBuf,
     /// The files below `path`; `None` for standard input.
     pub survey: Option<Survey>,
@@ -42,7 +42,8 @@ impl Uploaded {
 impl Client {
     /// Uploads the files of a version of `name`. They are protected from garbage collection until
     /// [`Client::commit_version`].
-    pub(crate) async fn upload_version(
+    #[doc(hidden)]
+    pub async fn upload_version(
         &self,
         kind: Collection,
         name: &str,
@@ -83,7 +84,8 @@ impl Client {
     }
 
     /// Makes content the next version of a name. Waits for the cluster's copies unless `no_wait`.
-    pub(crate) async fn commit_version(
+    #[doc(hidden)]
+    pub async fn commit_version(
         &self,
         kind: Collection,
         content: Uploaded,
@@ -109,7 +111,8 @@ impl Client {
 
     /// Removes the pins of a streamed upload, once something else keeps its content. The error is
     /// only a warning for the user, because the pins expire.
-    pub(crate) async fn end_lease(&self, owner: &str) -> Result<(), String> {
+    #[doc(hidden)]
+    pub async fn end_lease(&self, owner: &str) -> Result<(), String> {
         let request = json!({"cids": [], "owner": owner, "all": true});
         self.post_json::<Value>("/api/v1/cluster/pins/rm", &request)
             .await

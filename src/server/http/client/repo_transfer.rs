@@ -26,17 +26,15 @@ impl Client {
         let (writer, mut done) = self.export_content(writer, progress).await?;
 
         for failure in state.failed {
-            tracing::warn!("{failure}");
+            warn!("{failure}");
             done.damaged += 1;
         }
         Ok((writer, done))
     }
 
     /// The first half of [`Client::repo_export`]: writes the state file, and verifies it.
-    pub(crate) async fn export_state(
-        &self,
-        writer: &ExportWriter,
-    ) -> Result<StateSummary, ClientError> {
+    #[doc(hidden)]
+    pub async fn export_state(&self, writer: &ExportWriter) -> Result<StateSummary, ClientError> {
         let mut reply = match self
             .send(ApiRequest::post("/api/v1/repo/export/state"))
             .await
@@ -70,7 +68,8 @@ impl Client {
     }
 
     /// The second half of [`Client::repo_export`]: writes blocks and pins.
-    pub(crate) async fn export_content(
+    #[doc(hidden)]
+    pub async fn export_content(
         &self,
         mut writer: ExportWriter,
         mut progress: impl FnMut(u64),

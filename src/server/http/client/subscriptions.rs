@@ -7,7 +7,8 @@ use crate::http::rpc::pubsub::encode;
 
 impl Client {
     /// The events of these topics, heartbeats included.
-    pub(crate) async fn events(
+    #[doc(hidden)]
+    pub async fn events(
         &self,
         topics: &[String],
         after: Option<u64>,
@@ -22,11 +23,8 @@ impl Client {
     }
 
     /// Publishes a file, or with `-` standard input, as one message.
-    pub(crate) async fn pubsub_publish(
-        &self,
-        topic: &str,
-        file: PathBuf,
-    ) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn pubsub_publish(&self, topic: &str, file: PathBuf) -> Result<(), ClientError> {
         self.send_files(
             ApiRequest::post("/api/v0/pubsub/pub").arg(encode(topic)),
             &[file],

@@ -179,7 +179,7 @@ impl Transport {
 
         let response = with_limit(limit, "a response", self.send_raw(request)).await??;
         let (head, body) = response.into_parts();
-        tracing::debug!(
+        debug!(
             route = api_request.path,
             status = head.status.as_u16(),
             "answered"
@@ -433,7 +433,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::Client;
+    use crate::http::Client;
 
     #[test]
     fn queries_are_escaped() {

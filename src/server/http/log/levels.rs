@@ -45,7 +45,7 @@ pub(crate) fn subsystems() -> impl Iterator<Item = (&'static str, &'static str)>
 }
 
 /// Reads a level, also by its name in Go or Python.
-pub(crate) fn level_named(name: &str) -> Result<LevelFilter, String> {
+pub fn level_named(name: &str) -> Result<LevelFilter, String> {
     match name.to_ascii_lowercase().as_str() {
         "error" | "critical" | "dpanic" | "panic" | "fatal" => Ok(LevelFilter::ERROR),
         "warn" | "warning" => Ok(LevelFilter::WARN),
@@ -60,7 +60,7 @@ pub(crate) fn level_named(name: &str) -> Result<LevelFilter, String> {
 
 /// Log levels by target prefix. The empty prefix holds the default level.
 #[derive(Clone, Debug)]
-pub(crate) struct Levels(BTreeMap<String, LevelFilter>);
+pub struct Levels(BTreeMap<String, LevelFilter>);
 
 impl Levels {
     /// One level for everything, capped for the libraries in [`QUIET`].

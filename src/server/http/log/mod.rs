@@ -7,11 +7,13 @@ mod tail;
 use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
-pub(crate) use levels::{Levels, level_named, subsystems};
-pub(crate) use tail::{LogEntry, Tail};
+pub(crate) use levels::subsystems;
+pub use levels::{Levels, level_named};
+pub use tail::LogEntry;
+pub(crate) use tail::Tail;
 
 /// The handle of a running log.
-pub(crate) struct LogControl {
+pub struct LogControl {
     pub tail: Tail,
     levels: Mutex<Levels>,
     filter: reload::Handle<EnvFilter, Registry>,

@@ -22,7 +22,7 @@ const QUEUE_CAPACITY: usize = 1024;
 
 /// An entry of the log.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct LogEntry {
+pub struct LogEntry {
     /// `error`, `warn`, `info`, `debug` or `trace`
     pub level: String,
     /// Time of the entry, in RFC 3339 format
@@ -52,7 +52,7 @@ impl LogEntry {
 
 /// A tracing layer that broadcasts log entries.
 #[derive(Clone)]
-pub(crate) struct Tail(broadcast::Sender<(Level, Box<LogEntry>)>);
+pub struct Tail(broadcast::Sender<(Level, Box<LogEntry>)>);
 
 impl Tail {
     pub(super) fn new() -> Tail {
@@ -66,7 +66,7 @@ impl Tail {
                 Ok((level, entry)) => (level <= max_level).then_some(*entry),
                 Err(Lagged(count)) => Some(LogEntry::new(
                     Level::WARN,
-                    module_path!(),
+                    log_target!(),
                     format!("this reader has missed {count} entries"),
                 )),
             })
@@ -109,7 +109,7 @@ mod tests {
         let log = tracing_subscriber::registry().with(tail);
 
         tracing::subscriber::with_default(log, || {
-            (0..QUEUE_CAPACITY + 3).for_each(|n| tracing::info!(n, "entry"))
+            (0..QUEUE_CAPACITY + 3).for_each(|n| info!(n, "entry"))
         });
 
         let first: Vec<String> = entries.take(2).map(|entry| entry.msg).collect().await;

@@ -53,7 +53,7 @@ pub(super) struct NodeHistory {
 
 /// The latest samples, in memory. Cheap to clone; clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct History(Arc<Mutex<Recorded>>);
+pub struct History(Arc<Mutex<Recorded>>);
 
 #[derive(Default)]
 struct Recorded {

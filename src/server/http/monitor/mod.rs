@@ -23,8 +23,9 @@ use tokio::net::TcpListener;
 
 pub(crate) use history::History;
 pub(super) use operations::{BodySize, OperationMetrics};
-pub(crate) use readiness::{Readiness, Ready};
-pub(crate) use settling::Settled;
+pub(crate) use readiness::Readiness;
+pub use readiness::Ready;
+pub use settling::Settled;
 
 use super::{
     HttpError, Route, Scope, rest,
@@ -83,7 +84,7 @@ pub(super) fn rows() -> Vec<Route> {
 }
 
 /// Answers probes and scrapes until the node stops, also while the API drains.
-pub(crate) fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
+pub fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
     let handler_node = node.clone();
     let daemon = Daemon {
         serving: serving.clone(),

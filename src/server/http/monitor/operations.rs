@@ -44,7 +44,7 @@ struct ResponseLabels {
 
 type Histograms = Family<[(&'static str, &'static str); 1], Histogram>;
 
-pub(crate) struct OperationMetrics {
+pub struct OperationMetrics {
     responses: Family<ResponseLabels, Counter>,
     errors: Counter,
     durations: Histograms,
@@ -126,7 +126,7 @@ impl OperationMetrics {
 }
 
 /// The bytes of a body so far; recorded when it is dropped.
-pub(crate) struct BodySize {
+pub struct BodySize {
     pub bytes: u64,
     sizes: Histogram,
 }

@@ -19,13 +19,13 @@ type Verdict = Result<(), &'static str>;
 
 /// The reply of a node that is ready.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Ready {
+pub struct Ready {
     /// Always true: a node that is not ready returns an error
     pub ready: bool,
 }
 
 #[derive(Default)]
-pub(crate) struct Readiness {
+pub struct Readiness {
     has_started: AtomicBool,
     is_stopping: AtomicBool,
     last: Mutex<Option<(Instant, Verdict)>>,

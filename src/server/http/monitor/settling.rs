@@ -19,7 +19,7 @@ const QUERY_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// The reply of a node that has settled.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Settled {
+pub struct Settled {
     /// Always true: a node that has not settled returns an error
     pub settled: bool,
 }

@@ -1,7 +1,7 @@
 //! Writes the routes of `docs/reference/http.md` from the table, and checks that the page is
 //! current.
 
-use std::{fmt::Write, path::Path};
+use std::fmt::Write;
 
 use serde_json::Value;
 
@@ -158,7 +158,7 @@ fn top_keys<'a>(document: &'a Value, schema: &'a Value, keys: &mut Vec<&'a str>)
 
 #[test]
 fn http_page_is_current() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/http.md");
+    let file = test_support::checkout().join("docs/reference/http.md");
     let page = std::fs::read_to_string(&file).unwrap();
     let before = page.split_once(BEGIN).unwrap().0;
     let after = page.split_once(END).unwrap().1;

@@ -50,7 +50,7 @@ pub(super) fn rows() -> Vec<Route> {
 /// A token to create.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CreateApiToken {
+pub struct CreateApiToken {
     /// The token's name, for lists and the audit log
     #[schemars(regex(pattern = r"^[A-Za-z0-9_.@-]{1,48}$"))]
     pub name: String,
@@ -75,14 +75,14 @@ pub(crate) struct CreateApiToken {
 /// A token to revoke.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RevokeApiToken {
+pub struct RevokeApiToken {
     /// The token's name or secret
     pub name: String,
 }
 
 /// A token without its secret.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ApiToken {
+pub struct ApiToken {
     /// The token's name
     pub name: String,
     /// `read`, `write`, `tasks`, `pinning` or `admin`
@@ -106,7 +106,7 @@ pub(crate) struct ApiToken {
 
 /// A new token.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct NewApiToken {
+pub struct NewApiToken {
     /// The secret, which is shown only once
     pub token: String,
     #[serde(flatten)]
@@ -115,7 +115,7 @@ pub(crate) struct NewApiToken {
 
 /// The tokens of a node.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ApiTokens {
+pub struct ApiTokens {
     /// The tokens, the oldest first
     pub tokens: Vec<ApiToken>,
 }

@@ -13,7 +13,7 @@ use crate::{
 const MAX_NAMED: usize = 5;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct BucketRisk {
+pub struct BucketRisk {
     /// The buckets on which every complete copy depends
     #[serde(default)]
     pub shared_buckets: Vec<String>,

@@ -422,6 +422,7 @@ pub async fn alert_events(
         AlertEvent::Opened(alert) => json!({"opened": AlertReply::from(alert)}),
         AlertEvent::Closed(alert) => json!({"closed": AlertReply::from(alert)}),
         AlertEvent::Checked(open) => json!({"checked": {"open": open}}),
+        _ => json!({}),
     };
 
     reply::lines(

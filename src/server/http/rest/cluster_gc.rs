@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ClusterGcReply {
+pub struct ClusterGcReply {
     /// The masters and workers that have collected garbage
     pub members: Vec<CollectedMember>,
     /// The members on which garbage collection failed
@@ -18,7 +18,7 @@ pub(crate) struct ClusterGcReply {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CollectedMember {
+pub struct CollectedMember {
     /// Peer ID of the member
     pub peer: String,
     /// Number of blocks that were removed
@@ -30,7 +30,7 @@ pub(crate) struct CollectedMember {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct UncollectedMember {
+pub struct UncollectedMember {
     /// Peer ID of the member
     pub peer: String,
     /// Why garbage collection failed

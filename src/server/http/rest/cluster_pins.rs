@@ -66,7 +66,8 @@ pub struct ClusterPinsReply {
     pub next: Option<String>,
     /// Effects of a change that the caller may not expect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) notes: Vec<String>,
+    #[doc(hidden)]
+    pub notes: Vec<String>,
 }
 
 impl ClusterPinsReply {
@@ -98,12 +99,15 @@ pub struct ReplicasReply {
     /// Up to 100 pins that keep this CID. One with another CID was updated, and keeps this CID
     /// until the new one is copied
     #[serde(default)]
-    pub(crate) entries: Vec<EntryReply>,
+    #[doc(hidden)]
+    pub entries: Vec<EntryReply>,
     /// The parts of a large pin that is spread over members; absent for other pins
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) parts: Option<PartsReply>,
+    #[doc(hidden)]
+    pub parts: Option<PartsReply>,
     #[serde(flatten)]
-    pub(crate) risk: BucketRisk,
+    #[doc(hidden)]
+    pub risk: BucketRisk,
 }
 
 /// A member's copy of a pin.
@@ -123,16 +127,19 @@ pub struct CopyReply {
 }
 
 impl CopyReply {
-    pub(crate) fn state(&self) -> ReplicaState {
+    #[doc(hidden)]
+    pub fn state(&self) -> ReplicaState {
         ReplicaState::from_name(&self.state)
     }
 
-    pub(crate) fn is_pinned(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_pinned(&self) -> bool {
         self.state() == ReplicaState::Pinned
     }
 
     /// The text that follows the copy's state in a status line.
-    pub(crate) fn remarks(&self) -> String {
+    #[doc(hidden)]
+    pub fn remarks(&self) -> String {
         let buckets = self.buckets.as_ref().filter(|buckets| !buckets.is_empty());
         let buckets = buckets.map(|buckets| format!(", depends on {}", buckets.join(" and ")));
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));

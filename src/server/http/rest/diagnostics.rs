@@ -68,7 +68,7 @@ pub(super) fn pools() -> BTreeMap<&'static str, PoolStatus> {
 
 /// The result of checking all backends.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct BackendsReply {
+pub struct BackendsReply {
     /// Whether no backend has failed
     pub healthy: bool,
     pub backends: Vec<Backend>,
@@ -92,7 +92,7 @@ struct BackendCounts {
 
 /// A backend that was restarted.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RestartReply {
+pub struct RestartReply {
     /// Name of the backend
     pub name: String,
     /// Description of the action taken
@@ -101,7 +101,7 @@ pub(crate) struct RestartReply {
 
 /// The sources of each CID.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RoutesReply {
+pub struct RoutesReply {
     pub routes: Vec<ContentRoute>,
 }
 

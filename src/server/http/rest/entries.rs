@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The maximum number of CIDs in one request.
-pub(crate) const MAX_CIDS: usize = 256;
+pub const MAX_CIDS: usize = 256;
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 pub(super) fn rows() -> Vec<Route> {
@@ -44,7 +44,7 @@ pub(crate) struct EntriesRequest {
 /// Which nodes at the path are described.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum EntrySelection {
+pub enum EntrySelection {
     /// The node itself; its `name` is the path, resolved to `/ipfs/…`
     Itself,
     /// The entries of a folder
@@ -61,7 +61,7 @@ pub(crate) enum EntrySelection {
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum EntryType {
+pub enum EntryType {
     File,
     Directory,
     Symlink,
@@ -71,7 +71,7 @@ pub(crate) enum EntryType {
 
 /// A node of a tree.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct EntryReply {
+pub struct EntryReply {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     pub cid: String,
@@ -111,11 +111,11 @@ impl From<TreeEntry> for EntryReply {
 }
 
 /// Percent-encodes a name, which need not be UTF-8.
-pub(crate) fn escape(name: &[u8]) -> String {
+pub fn escape(name: &[u8]) -> String {
     percent_encode(name, ESCAPED).to_string()
 }
 
-pub(crate) fn unescape(name: &str) -> Vec<u8> {
+pub fn unescape(name: &str) -> Vec<u8> {
     percent_decode_str(name).collect()
 }
 

@@ -60,11 +60,11 @@ pub struct NamedStatus {
     pub healthy: bool,
     /// Risks that do not affect `healthy`, such as members that archive to one bucket
     #[serde(default)]
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// What is restricted to members: nothing (`open`), the `topics`, or topics and all content
     /// (`private`)
     #[serde(default)]
-    pub(crate) privacy: Privacy,
+    pub privacy: Privacy,
 }
 
 /// The members that have reported their names.

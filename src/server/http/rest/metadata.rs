@@ -108,7 +108,7 @@ pub struct MetaStats {
 }
 
 /// The result of an import.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MetaImported {
     /// Number of imported records
@@ -253,7 +253,8 @@ impl MetaRecord {
     }
 
     /// A record that is not stored yet.
-    pub(crate) fn of(cid: Cid, record: Record) -> Self {
+    #[doc(hidden)]
+    pub fn of(cid: Cid, record: Record) -> Self {
         let Record {
             name,
             title,
@@ -285,7 +286,8 @@ impl MetaRecord {
     }
 
     /// Converts to the stored form. Fails on an invalid CID.
-    pub(crate) fn read(self) -> Result<(Cid, Record), HttpError> {
+    #[doc(hidden)]
+    pub fn read(self) -> Result<(Cid, Record), HttpError> {
         let MetaRecord {
             name,
             title,

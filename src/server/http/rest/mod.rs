@@ -2,47 +2,47 @@
 //! operators. Each route's handler is in one file with the types of its request and reply; start
 //! reading at `table.rs`.
 
-pub(crate) mod auth;
+pub mod auth;
 pub(crate) mod bucket_risk;
 mod by_get;
 pub mod cluster;
 pub mod cluster_config;
-pub(crate) mod cluster_gc;
+pub mod cluster_gc;
 pub mod cluster_pins;
 pub mod content;
-pub(crate) mod diagnostics;
+pub mod diagnostics;
 pub mod doctor;
-pub(crate) mod entries;
+pub mod entries;
 mod events;
 pub mod jobs;
-pub(crate) mod leechers;
+pub mod leechers;
 mod local_pins;
-pub(crate) mod member_names;
+pub mod member_names;
 pub mod members;
 pub mod metadata;
-pub(crate) mod ok_to_stop;
+pub mod ok_to_stop;
 pub mod operations;
 pub mod peers;
-pub(crate) mod pin_catalog;
-pub(crate) mod pin_parts;
-pub(crate) mod plugins;
+pub mod pin_catalog;
+pub mod pin_parts;
+pub mod plugins;
 mod privacy;
-pub(crate) mod process;
-pub(crate) mod registry;
+pub mod process;
+pub mod registry;
 pub mod repo;
 mod samples;
 pub(super) mod session;
 mod settings;
-pub(crate) mod share;
+pub mod share;
 mod table;
-pub(crate) mod task_batches;
+pub mod task_batches;
 mod task_scopes;
 pub mod tasks;
-pub(crate) mod tier;
-pub(crate) mod uploads;
-pub(crate) mod usage;
+pub mod tier;
+pub mod uploads;
+pub mod usage;
 pub mod waits;
-pub(crate) mod why;
+pub mod why;
 
 use axum::{
     Router,

@@ -12,7 +12,7 @@ use crate::{
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct OkToStopRequest {
+pub struct OkToStopRequest {
     /// Names, peer IDs or node IDs of 1 to 256 masters and workers
     pub members: Vec<String>,
     /// Whether the members' disks will be lost too
@@ -21,7 +21,7 @@ pub(crate) struct OkToStopRequest {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct OkToStopReply {
+pub struct OkToStopReply {
     /// Whether the cluster can do without all of the members at once
     pub ok: bool,
     /// Why the members cannot be stopped

@@ -90,7 +90,7 @@ pub(super) struct ImportRequest {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ImportedPin {
+pub struct ImportedPin {
     pub cid: String,
     pub name: Option<String>,
     #[serde(default)]
@@ -125,7 +125,7 @@ impl ImportedPin {
 /// The pin of a user or of an owner.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ClusterPinEntry")]
-pub(crate) struct EntryReply {
+pub struct EntryReply {
     /// CID that is pinned
     pub cid: String,
     /// The pin's name
@@ -178,7 +178,7 @@ impl From<Entry> for EntryReply {
 
 /// A pin in a list.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ClusterPin {
+pub struct ClusterPin {
     #[serde(flatten)]
     pub entry: EntryReply,
     /// Number of complete copies
@@ -212,7 +212,7 @@ impl From<ListedPin> for ClusterPin {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ClusterPinPage {
+pub struct ClusterPinPage {
     #[serde(flatten)]
     pub roots: ClusterPinsReply,
     /// The details, if asked for and unless the leader runs an earlier release.
@@ -250,7 +250,7 @@ fn owner(given: Option<&str>) -> Result<&str, HttpError> {
 }
 
 /// Reads `KEY=VALUE`.
-pub(crate) fn label(text: &str) -> Result<(String, String), &'static str> {
+pub fn label(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text
         .split_once('=')
         .filter(|(key, _)| !key.is_empty())

@@ -14,7 +14,7 @@ const MAX_PATHS: usize = 1_000;
 
 /// The parts in which a large pin is kept.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct PartsReply {
+pub struct PartsReply {
     /// Number of parts
     pub total: u64,
     /// Members with a complete copy of any part
@@ -29,7 +29,7 @@ pub(crate) struct PartsReply {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct PathAtRisk {
+pub struct PathAtRisk {
     /// Path below the root; `/` is the root itself
     pub path: String,
     /// Complete copies of the path's least replicated part, on reachable members

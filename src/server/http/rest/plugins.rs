@@ -40,20 +40,20 @@ pub(super) fn rows() -> Vec<Route> {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct PluginList {
+pub struct PluginList {
     /// The plugins, in the order of the settings
     pub plugins: Vec<PluginStatus>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct PluginName {
+pub struct PluginName {
     /// The plugin's name
     pub name: String,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct PluginResult {
+pub struct PluginResult {
     /// The method's return value
     pub result: Value,
 }

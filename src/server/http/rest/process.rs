@@ -25,7 +25,7 @@ use crate::{
 
 /// The daemon's process.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Process {
+pub struct Process {
     /// The process ID
     pub pid: u32,
     /// Index of the acceptor that took this connection
@@ -38,7 +38,7 @@ pub(crate) struct Process {
 
 /// The node's identity and process.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ProcessHealth {
+pub struct ProcessHealth {
     #[serde(flatten)]
     pub node: HealthReply,
     pub process: Process,
@@ -46,7 +46,7 @@ pub(crate) struct ProcessHealth {
 
 /// The daemon at a glance.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct DaemonStatus {
+pub struct DaemonStatus {
     #[serde(flatten)]
     pub health: ProcessHealth,
     /// Seconds since the daemon's start

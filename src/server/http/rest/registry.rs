@@ -91,7 +91,7 @@ pub(crate) struct RegistryPush {
 /// A change of an alias.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RegistryTag {
+pub struct RegistryTag {
     pub kind: Collection,
     /// The version; with `remove` only its name counts
     pub reference: String,
@@ -103,7 +103,7 @@ pub(crate) struct RegistryTag {
 /// Versions to remove.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RegistryRemoval {
+pub struct RegistryRemoval {
     pub kind: Collection,
     /// `NAME@VERSION`; with `all` the name alone
     pub reference: String,
@@ -116,7 +116,7 @@ pub(crate) struct RegistryRemoval {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RegistryRemoved {
+pub struct RegistryRemoved {
     /// The versions as they were, the newest first
     pub removed: Vec<Version>,
 }

@@ -36,7 +36,7 @@ pub(super) fn rows() -> Vec<Route> {
 /// Content to share.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ShareRequest {
+pub struct ShareRequest {
     /// A CID, or a path below one
     pub path: String,
     /// Lifetime of the link: a day by default, 30 days at most
@@ -45,7 +45,7 @@ pub(crate) struct ShareRequest {
 
 /// A link to content.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct SharedLink {
+pub struct SharedLink {
     /// CID of the shared content; the link covers everything below it
     pub cid: String,
     /// The link's path, valid at the gateway of any member

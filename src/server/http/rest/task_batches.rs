@@ -21,12 +21,12 @@ use crate::{
 };
 
 /// The maximum number of tasks in one request.
-pub(crate) const MAX_TASKS: usize = 1_000;
+pub const MAX_TASKS: usize = 1_000;
 
 /// Tasks to submit together.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct BatchOrder {
+pub struct BatchOrder {
     /// 1 to 1,000 tasks.
     pub tasks: Vec<BatchTask>,
     /// Sends the tasks to a master instead of publishing them.
@@ -43,7 +43,7 @@ pub(crate) struct BatchOrder {
 /// One task of a batch.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct BatchTask {
+pub struct BatchTask {
     /// The kind of task.
     pub kind: String,
     /// CID of the input.
@@ -59,7 +59,7 @@ pub(crate) struct BatchTask {
 
 /// The result of submitting a batch.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct BatchReply {
+pub struct BatchReply {
     /// How many tasks were accepted
     pub accepted: usize,
     /// The tasks in the given order. One that was not accepted has the `state` `refused`, or
@@ -69,7 +69,7 @@ pub(crate) struct BatchReply {
 
 /// A task of a batch.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct BatchEntry {
+pub struct BatchEntry {
     /// The task.
     #[serde(flatten)]
     pub task: TaskReply,
@@ -86,7 +86,7 @@ const UNKNOWN_STATE: &str = "unknown";
 
 impl BatchEntry {
     /// Whether no master has answered, so that the task may or may not have been accepted.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub fn is_in_doubt(&self) -> bool {
         self.task.state == UNKNOWN_STATE
     }
 }

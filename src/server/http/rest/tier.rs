@@ -81,7 +81,7 @@ pub(super) fn rows() -> Vec<Route> {
 
 /// The tiers of a node.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct TierList {
+pub struct TierList {
     /// The tiers; cold content goes to the last
     pub tiers: Vec<Tier>,
 }
@@ -89,14 +89,14 @@ pub(crate) struct TierList {
 /// A tier to remove.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RemoveTier {
+pub struct RemoveTier {
     /// The tier's name
     pub name: String,
 }
 
 /// Where blocks are.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct TierStatus {
+pub struct TierStatus {
     /// Blocks on the disk
     pub local_blocks: u64,
     /// Total size of the blocks on the disk in bytes
@@ -120,7 +120,7 @@ pub(crate) struct TierStatus {
 /// Content to move.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MoveContent {
+pub struct MoveContent {
     /// The roots to move
     #[serde(default)]
     pub cids: Vec<String>,
@@ -133,7 +133,7 @@ pub(crate) struct MoveContent {
 
 /// The blocks that were moved or removed.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct BlockTotal {
+pub struct BlockTotal {
     /// Number of blocks
     pub blocks: u64,
     /// Total size of the blocks in bytes
@@ -143,7 +143,7 @@ pub(crate) struct BlockTotal {
 /// A folder to recover from.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RecoverTier {
+pub struct RecoverTier {
     /// The tier's name
     pub name: String,
     /// The folder, or its node's peer ID; by default the only other one
@@ -152,7 +152,7 @@ pub(crate) struct RecoverTier {
 
 /// The result of a recovery.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct TierRecovery {
+pub struct TierRecovery {
     /// The folder that was read
     pub folder: String,
     /// Blocks that this node lacked
@@ -179,7 +179,7 @@ pub(crate) struct TierRecovery {
 /// How much a check reads.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CheckTiers {
+pub struct CheckTiers {
     /// The share of the packs that is downloaded and hashed, in percent
     #[serde(default)]
     #[schemars(range(min = 0, max = 100))]
@@ -188,7 +188,7 @@ pub(crate) struct CheckTiers {
 
 /// The result of a check.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct TierCheck {
+pub struct TierCheck {
     /// Packs that were looked for in a listing
     pub packs: u64,
     /// Packs whose blocks were hashed
@@ -209,7 +209,7 @@ pub(crate) struct TierCheck {
 
 /// Where reads have found their blocks since the node's start.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CacheStats {
+pub struct CacheStats {
     /// The sources, in the order in which they are tried
     pub tiers: Vec<CacheTier>,
     /// Blocks that the disk cache has evicted
@@ -218,7 +218,7 @@ pub(crate) struct CacheStats {
 
 /// A source of blocks.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CacheTier {
+pub struct CacheTier {
     /// `memory`, `disk` (the repo), `cache` (the disk cache), `s3` or `network`
     pub tier: String,
     /// Blocks read from this source

@@ -56,7 +56,7 @@ pub(super) fn rows() -> Vec<Route> {
 /// The size and destination of an upload.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct UploadRequest {
+pub struct UploadRequest {
     /// Size of the content
     pub bytes: u64,
     /// Name of the content's root, for `to-files`

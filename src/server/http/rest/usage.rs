@@ -32,7 +32,7 @@ pub(super) fn rows() -> Vec<Route> {
 
 /// The bytes that the cluster keeps.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct UsageReply {
+pub struct UsageReply {
     /// The owners, the largest first; a root with several owners counts for each
     pub owners: Vec<OwnerUsage>,
     /// The masters and workers
@@ -42,7 +42,7 @@ pub(crate) struct UsageReply {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct OwnerUsage {
+pub struct OwnerUsage {
     #[serde(flatten)]
     pub owner: OwnerReply,
     /// Number of roots that the owner holds
@@ -54,7 +54,7 @@ pub(crate) struct OwnerUsage {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct MemberUsage {
+pub struct MemberUsage {
     /// Peer ID of the member
     pub peer: String,
     /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not

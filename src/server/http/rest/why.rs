@@ -39,7 +39,7 @@ pub(super) fn rows() -> Vec<Route> {
 
 /// The holds that keep a CID.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct WhyReply {
+pub struct WhyReply {
     /// The CID
     pub cid: String,
     /// Whether this node stores the CID's block
@@ -53,7 +53,7 @@ pub(crate) struct WhyReply {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct OwnerReply {
+pub struct OwnerReply {
     /// The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`,
     /// `task_result` or `files_tree`
     pub kind: String,
@@ -90,7 +90,7 @@ impl From<Owner> for OwnerReply {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct NodeHold {
+pub struct NodeHold {
     #[serde(flatten)]
     pub owner: OwnerReply,
     /// The held root that contains the CID; null if the CID itself is held
@@ -98,7 +98,7 @@ pub(crate) struct NodeHold {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct HeldRoot {
+pub struct HeldRoot {
     /// The held root that contains the CID; null if the CID itself is held
     pub inside: Option<String>,
     /// The holds on this root
@@ -114,7 +114,7 @@ pub(crate) struct HeldRoot {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ClusterHold {
+pub struct ClusterHold {
     #[serde(flatten)]
     pub owner: OwnerReply,
     /// The hold's name

@@ -14,7 +14,7 @@ use axum::{extract::Request, handler::Handler, http::Method, response::Response}
 use futures::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-pub(crate) use super::access::Scope;
+pub use super::access::Scope;
 pub(super) use endpoint::{Dialect, guarded, unguarded};
 pub(crate) use params::{Param, ParamType};
 pub(crate) use signature::Input;
@@ -24,7 +24,7 @@ use crate::node::Node;
 use signature::Signature;
 
 /// The body limit of requests that are not uploads.
-pub(crate) const BODY_LIMIT_BYTES: usize = 256 * 1024;
+pub const BODY_LIMIT_BYTES: usize = 256 * 1024;
 /// The body limit under `/api/v0`, where arguments may be sent as a file.
 const ARGS_BYTES: usize = 16 << 20;
 
@@ -40,7 +40,7 @@ pub(super) type BoxedHandler =
 
 /// The body of a request.
 #[derive(Clone, Copy)]
-pub(crate) enum RequestBody {
+pub enum RequestBody {
     Json(SchemaOf),
     /// Files in a multipart form.
     Files,
@@ -49,7 +49,7 @@ pub(crate) enum RequestBody {
 
 /// The body of a successful response.
 #[derive(Clone, Copy)]
-pub(crate) enum ReplyBody {
+pub enum ReplyBody {
     Json(SchemaOf),
     /// One JSON value a line.
     Lines(SchemaOf),
@@ -61,7 +61,7 @@ pub(crate) enum ReplyBody {
 }
 
 /// A row of the table.
-pub(crate) struct Route {
+pub struct Route {
     pub method: Method,
     /// The whole path. One under `/api/v1` is served under `/api/v2` too.
     pub path: &'static str,

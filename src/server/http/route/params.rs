@@ -3,7 +3,7 @@
 use super::Route;
 
 /// A query parameter.
-pub(crate) struct Param {
+pub struct Param {
     pub name: &'static str,
     pub about: &'static str,
     pub kind: ParamType,
@@ -12,7 +12,7 @@ pub(crate) struct Param {
 
 /// The values of a query parameter.
 #[derive(Clone, Copy)]
-pub(crate) enum ParamType {
+pub enum ParamType {
     Text,
     /// A text that may be repeated.
     Texts,

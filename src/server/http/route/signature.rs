@@ -62,7 +62,7 @@ impl<T: Output> Output for Result<T, HttpError> {
 }
 
 /// An async function of the arguments `A`.
-pub(crate) trait Signature<A> {
+pub trait Signature<A> {
     fn body() -> Option<RequestBody>;
     fn reply() -> Option<ReplyBody>;
 }

@@ -317,7 +317,7 @@ pub(super) fn warn_of_fast_provide(params: &Params) {
     let is_set = |option| matches!(params.flag(option), Ok(Some(true)));
     if FAST_PROVIDE_OPTIONS.into_iter().any(is_set) {
         WARNED.call_once(|| {
-            tracing::warn!(
+            warn!(
                 "a client has set `fast-provide-*`, which is ignored: pinned roots are announced \
                  in the background; call `routing/provide` to wait for an announcement"
             );

@@ -38,6 +38,7 @@ pub async fn enforce(params: Params, request: Request, next: Next) -> Response {
 
     let mut deadline = Box::pin(tokio::time::sleep(limit.saturating_add(GRACE_DELAY)));
     let response = tokio::select! {
+        biased;
         response = next.run(request) => response,
         () = &mut deadline => return timed_out.into_response(),
     };

@@ -24,7 +24,7 @@ use crate::{
 /// The requested levels, or a description of the change.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct LogLevelReply {
+pub struct LogLevelReply {
     /// Levels by subsystem
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub levels: BTreeMap<String, String>,
@@ -95,7 +95,7 @@ async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, Ht
     }
 
     let message = format!("Changed log level of '{name}' to '{level}'");
-    tracing::info!("{message}");
+    info!("{message}");
     Ok(Json(LogLevelReply {
         message: message + "\n",
         ..LogLevelReply::default()

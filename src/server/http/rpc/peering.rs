@@ -60,10 +60,10 @@ pub async fn add(
     let addresses = params.parse_args(address::with_peer).await?;
     heavy::step(addresses.iter().map(|address| address.len()).sum()).await;
 
-    let peers = addresses
-        .iter()
-        .map(|address| discovery.add_peering(address))
-        .collect::<Result<Vec<_>, _>>()?;
+    let mut peers = Vec::new();
+    for address in &addresses {
+        peers.push(discovery.add_peering(address)?);
+    }
     lines(peers, params.trailers).await
 }
 

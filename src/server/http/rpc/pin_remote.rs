@@ -21,7 +21,7 @@ use crate::{
 /// A pin at a service.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RemotePin {
+pub struct RemotePin {
     pub status: String,
     pub cid: String,
     pub name: String,
@@ -39,13 +39,13 @@ impl From<PinStatus> for RemotePin {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RemoteServices {
+pub struct RemoteServices {
     pub remote_services: Vec<RemoteService>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RemoteService {
+pub struct RemoteService {
     pub service: String,
     pub api_endpoint: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,7 +54,7 @@ pub(crate) struct RemoteService {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceStat {
+pub struct ServiceStat {
     /// `valid` or `invalid`.
     pub status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,7 +66,7 @@ pub(crate) struct ServiceStat {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct PinCount {
+pub struct PinCount {
     pub queued: u64,
     pub pinning: u64,
     pub pinned: u64,

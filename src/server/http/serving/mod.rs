@@ -47,7 +47,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The daemon's side of its API.
-pub(crate) struct Serving {
+pub struct Serving {
     pub options: ServingOptions,
     /// The settings with which the daemon was started.
     pub settings: Settings,
@@ -106,7 +106,7 @@ impl Serving {
             );
         }
 
-        tracing::info!(
+        info!(
             pid = std::process::id(),
             workers = self.slots.len(),
             "serving the API"
@@ -218,7 +218,7 @@ impl Serving {
         }
 
         if let requests @ 1.. = self.in_flight() {
-            tracing::warn!(
+            warn!(
                 requests,
                 "aborting unfinished requests; raise `--worker-restart-timeout` to wait longer"
             );

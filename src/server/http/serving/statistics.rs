@@ -12,7 +12,7 @@ const WINDOW_S: u64 = 60;
 
 /// The API's requests since the daemon's start.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RequestStatistics {
+pub struct RequestStatistics {
     /// Requests that were answered
     pub total_requests: u64,
     /// Requests with a status below 400

@@ -22,7 +22,7 @@ use crate::{
 /// An acceptor of the API.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "WorkerStatus")]
-pub(crate) struct AcceptorStatus {
+pub struct AcceptorStatus {
     /// Index of the acceptor, from 0
     pub id: usize,
     /// Whether the acceptor takes connections
@@ -114,7 +114,7 @@ pub(super) async fn supervise(
         }
 
         if panicked {
-            tracing::error!(
+            error!(
                 worker = daemon.acceptor,
                 "an API acceptor panicked; restarting it"
             );
@@ -172,7 +172,7 @@ fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Han
                 now - started,
             );
             // Log the route rather than the URI, which may contain a secret.
-            tracing::debug!(
+            debug!(
                 worker = acceptor,
                 route = route.map(|route| route.path),
                 status,

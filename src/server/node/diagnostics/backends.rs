@@ -28,7 +28,7 @@ const MIN_FREE_BYTES: u64 = 1 << 20;
 
 /// The result of a backend's check.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Backend {
+pub struct Backend {
     /// `storage`, `ipfs`, `dht`, `cluster`, `api`, or the URL of a gateway or router
     pub name: String,
     /// `ok`, `failed`, or `idle` when it has nothing to work with

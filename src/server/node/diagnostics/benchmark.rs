@@ -36,7 +36,7 @@ const MAX_WORKERS: usize = 256;
 /// How long and how concurrently to measure.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct BenchmarkOptions {
+pub struct BenchmarkOptions {
     /// Seconds for all operations together, from 0.1 to 3,600
     pub duration: f64,
     /// Concurrent operations, up to 256; 0 is one for each core
@@ -54,7 +54,7 @@ impl Default for BenchmarkOptions {
 
 /// The results of a run.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Benchmark {
+pub struct Benchmark {
     /// Concurrent operations
     pub workers: usize,
     /// Size of each file
@@ -64,7 +64,7 @@ pub(crate) struct Benchmark {
 
 /// The speed of one operation.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Measurement {
+pub struct Measurement {
     /// `hash`, `add` (durable and pinned), `fetch` (by Bitswap over loopback) or `cat`
     pub operation: String,
     /// Number of operations
@@ -122,7 +122,7 @@ impl Node {
         // The span tells the temporary nodes' lines in the log from this node's.
         self.tasks().spawn_graceful(
             "benchmark",
-            running.instrument(tracing::info_span!("benchmark")),
+            running.instrument(tracing::info_span!(target: log_target!(), "benchmark")),
         );
         outcome.await.map_err(interrupted)?
     }

@@ -5,15 +5,15 @@ mod benchmark;
 mod sources;
 
 pub(crate) use backends::Backend;
-pub(crate) use benchmark::{Benchmark, BenchmarkOptions};
-pub(crate) use sources::{ContentRoute, RouteStats, Source};
+pub use benchmark::{Benchmark, BenchmarkOptions};
+pub use sources::{ContentRoute, RouteStats, Source};
 
 use crate::base::{HasKind, Kind};
 
 /// An error of any service that a diagnosis uses, or a refusal of its arguments.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct DiagnosisError {
+pub struct DiagnosisError {
     kind: Kind,
     message: String,
 }

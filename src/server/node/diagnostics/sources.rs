@@ -41,7 +41,7 @@ impl Evidence {
 
 /// A peer or gateway that content comes from.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Source {
+pub struct Source {
     /// Peer ID, or the URL of a gateway
     pub id: String,
     /// Reputation from 0 to 1; 0.5 if unknown
@@ -54,7 +54,7 @@ pub(crate) struct Source {
 
 /// The sources of a CID.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct ContentRoute {
+pub struct ContentRoute {
     /// The CID
     pub cid: String,
     /// Whether its block is stored here
@@ -67,7 +67,7 @@ pub(crate) struct ContentRoute {
 
 /// All observed sources, and what Bitswap has received since the daemon's start.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RouteStats {
+pub struct RouteStats {
     /// Connected peers
     pub peers: usize,
     /// Known DHT servers

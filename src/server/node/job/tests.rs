@@ -2,12 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use test_support::poll;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
 use crate::{
     base::Role,
-    cluster::{BoxFuture, TaskId, TaskState, Via, state::PRUNE_ABOVE, tests::poll},
+    cluster::{
+        BoxFuture, TaskId, TaskState, Via,
+        state::{Command, Request},
+    },
     config::Config,
     content::AddOptions,
     dag::read::DirEntry,
@@ -355,8 +359,7 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
             .await
             .unwrap();
         let state = cluster.raft().unwrap().state().clone();
-        (state.can_prune(u64::MAX).unwrap() && state.meta().unwrap().tasks > PRUNE_ABOVE)
-            .then_some(())
+        state.can_prune(u64::MAX).unwrap().then_some(())
     })
     .await;
 
@@ -371,8 +374,19 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
     })
     .await;
 
+    let author = cluster.task(task).await.unwrap().spec.author;
     cluster.set_clock_wrong(HOUR_MS / 10);
-    poll("it is pruned", async || cluster.task(task).await.err()).await;
+    poll("it is pruned", async || {
+        // A leader proposes this by itself only when it has very many records.
+        let prune = Request::once(Command::Prune {
+            authors: vec![author],
+            results: true,
+        });
+        cluster.raft().unwrap().propose(vec![prune]).await.unwrap();
+        cluster.task(task).await.err()
+    })
+    .await;
+
     let run = async { assert!(running.await.unwrap().failed.is_empty()) };
     let steer = async { attempts.recv().await.unwrap().1.send(()).unwrap() };
     tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) })
@@ -457,11 +471,9 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
             .await
             .unwrap();
 
-        let job = Job {
-            parallel,
-            chunk: std::num::NonZeroUsize::new(1),
-            ..Job::new("stalling", over)
-        };
+        let mut job = Job::new("stalling", over);
+        job.parallel = parallel;
+        job.chunk = std::num::NonZeroUsize::new(1);
         let progress = watch::Sender::default();
         let fetched = async {
             let mut pause = tokio::time::interval(Duration::from_millis(1));
@@ -483,12 +495,12 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
 }
 
 /// Acts on the name of its input's only entry.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct ByName {
-    attempts: parking_lot::Mutex<BTreeMap<String, usize>>,
+    attempts: Arc<parking_lot::Mutex<BTreeMap<String, usize>>>,
 }
 
-impl TaskHandler for Arc<ByName> {
+impl TaskHandler for ByName {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         let this = self.clone();
         Box::pin(async move {
@@ -541,7 +553,7 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
             .repo(folder.path())
             .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
         let node = builder
-            .task_handler("by-name", Arc::<ByName>::default())
+            .task_handler("by-name", ByName::default())
             .start()
             .await
             .unwrap();
@@ -570,16 +582,9 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
             .await
             .unwrap();
 
-        let output = node
-            .run_job(
-                &Job {
-                    parallel,
-                    ..Job::new("by-name", over)
-                },
-                &Default::default(),
-            )
-            .await
-            .unwrap();
+        let mut job = Job::new("by-name", over);
+        job.parallel = parallel;
+        let output = node.run_job(&job, &Default::default()).await.unwrap();
 
         let results = node
             .content()

@@ -45,7 +45,7 @@ impl StateReader {
 
 /// A summary of the contents and omissions of a state file.
 #[derive(Default)]
-pub(crate) struct StateSummary {
+pub struct StateSummary {
     pub counts: StateCounts,
     pub omitted: Vec<Omission>,
     /// The parts that the node could not read.

@@ -33,7 +33,7 @@ const MAX_REGISTRY_BYTES: usize = 1 << 30;
 /// An [`ImportEvent`] whose totals have one more key.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ImportLine {
+pub enum ImportLine {
     Progress(ImportProgress),
     LeftBehind(Skipped),
     Done {
@@ -44,7 +44,7 @@ pub(crate) enum ImportLine {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct ImportedState {
+pub struct ImportedState {
     pub counts: StateCounts,
     pub warnings: Vec<String>,
 }

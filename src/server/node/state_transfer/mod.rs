@@ -14,11 +14,9 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{
-    file::StateSummary,
-    import::{ImportLine, ImportedState},
-    omissions::Omission,
-};
+pub(crate) use self::file::StateSummary;
+pub use self::import::{ImportLine, ImportedState};
+pub use self::omissions::Omission;
 use crate::{base::Cid, cluster::catalog::Entry, metadata::RecordPage, names::ExportedName};
 
 /// One frame of the state file.
@@ -52,7 +50,7 @@ struct ExportedHold {
 
 /// The contents of an export other than blocks, pins and the files tree.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct StateCounts {
+pub struct StateCounts {
     /// Number of metadata records
     pub records: u64,
     /// Whether there are datasets or models

@@ -21,7 +21,7 @@ const FILES: [(&str, &str); 10] = [
 ];
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Omission {
+pub struct Omission {
     /// Something that the node stores and the export does not have
     pub what: String,
     /// How to keep it
@@ -29,7 +29,7 @@ pub(crate) struct Omission {
 }
 
 impl Omission {
-    pub(crate) fn new(what: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn new(what: impl Into<String>, remedy: impl Into<String>) -> Self {
         Omission {
             what: what.into(),
             remedy: remedy.into(),

@@ -282,7 +282,7 @@ impl Tiering {
         }
 
         if let Err(error) = Box::pin(self.tiers.reclaim_packs(Some(&source_packs))).await {
-            tracing::warn!(%error, "failed to delete restored packs; garbage collection will retry");
+            warn!(%error, "failed to delete restored packs; garbage collection will retry");
         }
         self.require_complete(&roots, "restored", moved).await
     }

@@ -74,7 +74,7 @@ impl Tiering {
                 Ok(false) if wanted > 0 => Relief::Exhausted,
                 Ok(_) => Relief::Progress,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to archive cold content");
+                    warn!(%error, "failed to archive cold content");
                     let message =
                         format!("`storage.max` is reached, and nothing can be archived: {error}");
                     Relief::Failed(Arc::new(StoreError::tier(error.kind(), message)))
@@ -103,7 +103,7 @@ impl Tiering {
                 .try_for_each(|_| std::future::ready(Ok(())))
                 .await
         {
-            tracing::warn!(%error, "garbage collection failed");
+            warn!(%error, "garbage collection failed");
         }
 
         let excess = (blocks.stat().live_bytes + wanted)
@@ -125,7 +125,7 @@ impl Tiering {
         }
 
         if moved.blocks > 0 {
-            tracing::info!(
+            info!(
                 blocks = moved.blocks,
                 bytes = moved.bytes,
                 "archived cold content"

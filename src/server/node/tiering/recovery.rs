@@ -98,7 +98,7 @@ impl Tiering {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "timed out".to_owned(),
         };
-        tracing::warn!(
+        warn!(
             reason,
             "failed to save the list of pins in a tier; start the daemon or run \
              `ipfs-kit tier check` to save it"

@@ -62,12 +62,12 @@ impl Tiering {
             let now = self.tiers.alerts();
             for TierAlert { name, message, .. } in before.iter().filter(|alert| lacks(&now, alert))
             {
-                tracing::info!(alert = name, "resolved: {message}");
+                info!(alert = name, "resolved: {message}");
                 events.own_alert("alert.closed", name, message);
             }
             for TierAlert { name, message, .. } in now.iter().filter(|alert| lacks(&before, alert))
             {
-                tracing::warn!(alert = name, "{message}");
+                warn!(alert = name, "{message}");
                 events.own_alert("alert.opened", name, message);
             }
 
@@ -94,10 +94,10 @@ impl Tiering {
         loop {
             let checked = self.tiers.check(Depth::Routine).await;
             for repair in &checked.repaired {
-                tracing::info!("{repair}");
+                info!("{repair}");
             }
             for error in &checked.failures {
-                tracing::warn!(%error, "failed to check a tier");
+                warn!(%error, "failed to check a tier");
             }
 
             let ended = time::now();
@@ -146,7 +146,7 @@ impl Tiering {
             match published {
                 Ok(took) => sleep((took * SAVE_PACE).clamp(POLL_INTERVAL, MAX_SAVE_INTERVAL)).await,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to save the list of pins in a tier");
+                    warn!(%error, "failed to save the list of pins in a tier");
                     retry.wait().await;
                     continue;
                 }

@@ -256,7 +256,7 @@ impl<'a> Filler<'a> {
     }
 
     fn note_failure(&mut self, error: &str) {
-        tracing::info!(
+        info!(
             error,
             "failed to fetch unchanged blocks from members; requesting them from the client"
         );

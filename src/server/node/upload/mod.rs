@@ -31,7 +31,7 @@ const MIN_PART_BYTES: u64 = 1 << 20;
 type Result<T, E = UploadError> = std::result::Result<T, E>;
 
 #[derive(Debug)]
-pub(crate) struct UploadError {
+pub struct UploadError {
     pub kind: Kind,
     pub message: String,
 }

@@ -18,7 +18,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 type Car = BoxStream<'static, io::Result<Bytes>>;
 
 /// The reply to a request.
-pub(crate) enum Step {
+pub enum Step {
     Wanted(Vec<Cid>),
     Done {
         lease_owner: Option<String>,
@@ -33,7 +33,7 @@ struct Call {
 
 /// The running uploads, by their secret ids.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<HashMap<String, mpsc::Sender<Call>>>);
+pub struct Sessions(Mutex<HashMap<String, mpsc::Sender<Call>>>);
 
 impl Sessions {
     /// Returns the id, the task's end of the session, and its first step.
@@ -72,7 +72,7 @@ impl Sessions {
 }
 
 /// The client, as its upload's task sees it.
-pub(crate) struct Supplier {
+pub struct Supplier {
     calls: mpsc::Receiver<Call>,
     reply: Option<oneshot::Sender<Result<Step>>>,
 }

@@ -222,7 +222,7 @@ impl Leader {
                     return journal;
                 }
                 Err(error) => {
-                    tracing::warn!(job = id, %error, "failed to read a job's checkpoint; retrying");
+                    warn!(job = id, %error, "failed to read a job's checkpoint; retrying");
                     *entry.waiting.lock() =
                         Some(format!("{waiting}. The last attempt failed: {error}"));
                 }

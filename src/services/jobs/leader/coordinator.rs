@@ -57,7 +57,7 @@ pub async fn run(leader: Arc<Leader>, entry: Arc<Entry>, round_ms: u64) {
         )
         .await;
     if let Some(Err(error)) = outcome {
-        tracing::warn!(job = entry.id, %error, "failed to record a job's state; retrying");
+        warn!(job = entry.id, %error, "failed to record a job's state; retrying");
         leader.tasks.stop();
     }
 
@@ -317,7 +317,7 @@ impl Coordinator<'_> {
         let journal = self.journal.lock().clone();
         let saved = self.leader.save(self.entry, journal).boxed().await;
         if let Err(error) = &saved {
-            tracing::warn!(job = self.entry.id, %error, "failed to save a job's checkpoint");
+            warn!(job = self.entry.id, %error, "failed to save a job's checkpoint");
         }
         saved.is_ok()
     }

@@ -124,7 +124,7 @@ pub async fn serve(jobs: Jobs, cluster: Cluster) {
             () = leader.log.ended() => {}
             () = leader.tasks.stopped() => {}
             Err(error) = leader.lead().boxed() => {
-                tracing::error!(%error, "failed to read the cluster's jobs");
+                error!(%error, "failed to read the cluster's jobs");
             }
         }
 
@@ -144,7 +144,7 @@ impl Leader {
         for (id, row) in rows {
             match from_json(row.record).and_then(|record| Ok((record, self.spec(&id)?.terms))) {
                 Ok((record, terms)) => entries.push(self.add(record, terms)),
-                Err(error) => tracing::error!(job = id, %error, "failed to read a job"),
+                Err(error) => error!(job = id, %error, "failed to read a job"),
             }
             tokio::task::coop::consume_budget().await;
         }
@@ -229,7 +229,7 @@ impl Leader {
     async fn write(&self, writes: Vec<Write>) -> Result<(), Error> {
         let stop_guard = self.tasks.stop_on_drop();
         let written = self.log.write(writes).await;
-        written.inspect_err(|error| tracing::warn!(%error, "failed to write a job to the log"))?;
+        written.inspect_err(|error| warn!(%error, "failed to write a job to the log"))?;
         stop_guard.disarm();
         Ok(())
     }

@@ -43,7 +43,7 @@ impl Leader {
                 }
             }
             if let Err(error) = self.reconcile_due().boxed().await {
-                tracing::warn!(%error, "failed to clean up ended jobs; retrying");
+                warn!(%error, "failed to clean up ended jobs; retrying");
             }
 
             let _ = tokio::time::timeout(SCAN_INTERVAL, self.job_ended.notified()).await;
@@ -65,7 +65,7 @@ impl Leader {
 
             let tasks = tasks.remove(&entry.id).unwrap_or_default();
             if let Err(error) = self.reconcile(&entry, tasks).boxed().await {
-                tracing::warn!(job = entry.id, %error, "failed to clean up an ended job; retrying");
+                warn!(job = entry.id, %error, "failed to clean up an ended job; retrying");
             }
             tokio::task::yield_now().await;
         }

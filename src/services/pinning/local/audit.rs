@@ -29,7 +29,7 @@ impl LocalRequests {
             let result = self.audit_all().await;
             self.is_audited.send_replace(true);
             if let Err(error) = result {
-                tracing::warn!(%error, "failed to check the content of pin requests; will retry");
+                warn!(%error, "failed to check the content of pin requests; will retry");
                 retry.wait().await;
                 continue;
             }
@@ -92,7 +92,7 @@ impl LocalRequests {
             return Ok(());
         }
 
-        tracing::warn!(
+        warn!(
             roots = damaged.len(),
             "pin requests have lost blocks; fetching them again"
         );

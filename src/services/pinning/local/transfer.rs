@@ -25,7 +25,7 @@ fn rows_of(repo: &Repo) -> Rows {
 }
 
 /// The page of requests that follows `after`; empty at the end.
-pub(crate) async fn export_requests(
+pub async fn export_requests(
     repo: &Repo,
     after: Option<EntryId>,
 ) -> Result<Vec<Entry>, PinningError> {
@@ -36,7 +36,7 @@ pub(crate) async fn export_requests(
 /// Adds the requests that this node lacks, with their ids and times, and holds their content. A
 /// request whose content is incomplete is `pinning` again. `running` is the service of a node with
 /// a network.
-pub(crate) async fn import_requests(
+pub async fn import_requests(
     content: &Content,
     running: Option<&Pinning>,
     entries: Vec<Entry>,

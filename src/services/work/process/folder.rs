@@ -214,7 +214,7 @@ pub fn remove(path: &Path) {
     if let Err(error) = crate::store::remove_tree(path)
         && error.kind() != ErrorKind::NotFound
     {
-        tracing::warn!(path = %path.display(), %error, "failed to remove a task's folder");
+        warn!(path = %path.display(), %error, "failed to remove a task's folder");
     }
 }
 

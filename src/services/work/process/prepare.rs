@@ -355,7 +355,7 @@ impl Preparation<'_> {
         };
 
         if verdict.end != End::Exited(0) {
-            tracing::warn!(
+            warn!(
                 end = ?verdict.end,
                 printed = ?verdict.tail,
                 "failed to compile a job's Python modules; imports will be slower"

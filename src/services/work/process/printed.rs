@@ -160,7 +160,7 @@ pub async fn printed(
             Ok(Ok(output)) => output,
             Ok(Err(error)) => {
                 // The file may have been pruned just before the read.
-                tracing::debug!(%task, %error, "failed to read a task's log");
+                debug!(%task, %error, "failed to read a task's log");
                 empty_output(offset)
             }
             Err(_) => return empty_output(offset),

@@ -46,7 +46,8 @@ impl TaskRunner {
 
     /// Applies changes to the configured handlers, and trims their cache and idle supervisors,
     /// until the future is dropped.
-    pub(crate) async fn follow_settings(self) {
+    #[doc(hidden)]
+    pub async fn follow_settings(self) {
         while let Some(programs) = self.registry.programs() {
             tokio::time::sleep(SETTINGS_POLL_INTERVAL).await;
             self.reload().await;
@@ -169,7 +170,8 @@ impl TaskRunner {
     }
 
     /// Diagnostics about the configured handlers.
-    pub(crate) async fn handler_notes(&self) -> Vec<HandlerNote> {
+    #[doc(hidden)]
+    pub async fn handler_notes(&self) -> Vec<HandlerNote> {
         self.reload().await;
         let Some(programs) = self.registry.programs().map(Arc::clone) else {
             return Vec::new();

@@ -50,7 +50,7 @@ pub(super) async fn copies(content: &Content, prefix: String) -> Vec<(String, Ci
     match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
         Ok(Ok(holds)) => holds,
         Ok(Err(error)) => {
-            tracing::warn!(%error, "failed to list this node's copies of cluster pins");
+            warn!(%error, "failed to list this node's copies of cluster pins");
             Vec::new()
         }
         // The node is stopping.

@@ -16,33 +16,33 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use broker::{Broker, check_broker, spawn_brokered};
-pub(crate) use overwrites::OverwriteWatch;
+pub use broker::{Broker, check_broker, spawn_brokered};
+pub use overwrites::OverwriteWatch;
 use rustix::{
     fs::{Advice, FallocateFlags, fadvise, fallocate, fstatfs},
     io::{ReadWriteFlags, preadv2},
     process::{Signal, getpid, set_child_subreaper, set_parent_process_death_signal},
     time::ClockId,
 };
-pub(crate) use sandbox::{check_sandbox, enter_sandbox};
+pub use sandbox::{check_sandbox, enter_sandbox};
 use socket2::SockRef;
-pub(crate) use write_back::{is_in_memory, sync_file_system, write_back_of};
+pub use write_back::{is_in_memory, sync_file_system, write_back_of};
 
 use super::Memory;
 
 /// The clock that counts from boot, also during suspend.
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
 /// The highest soft limit of open files, if the system has one besides the hard limit.
-pub(crate) const MAX_OPEN_FILES: Option<u64> = None;
+pub const MAX_OPEN_FILES: Option<u64> = None;
 
 /// Drops a file's clean pages from the page cache; without `length`, up to its end.
-pub(crate) fn drop_cached(file: &File, from: u64, length: Option<NonZeroU64>) {
+pub fn drop_cached(file: &File, from: u64, length: Option<NonZeroU64>) {
     let _ = fadvise(file, from, length, Advice::DontNeed);
 }
 
 /// Preallocates a range that is about to be written. Only ext4 gets this speed-up: on btrfs it
 /// would disable compression.
-pub(crate) fn allocate_ahead(file: &File, from: u64, length: u64) {
+pub fn allocate_ahead(file: &File, from: u64, length: u64) {
     const EXT4: rustix::fs::FsWord = 0xef53;
     if fstatfs(file).is_ok_and(|system| system.f_type == EXT4) {
         let _ = fallocate(file, FallocateFlags::KEEP_SIZE, from, length);
@@ -50,7 +50,7 @@ pub(crate) fn allocate_ahead(file: &File, from: u64, length: u64) {
 }
 
 /// Reads from the page cache only. Fails with `AGAIN` where it would wait for the disk.
-pub(crate) fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> rustix::io::Result<usize> {
+pub fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> rustix::io::Result<usize> {
     preadv2(
         file,
         &mut [IoSliceMut::new(buffer)],
@@ -60,17 +60,17 @@ pub(crate) fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> rustix::io
 }
 
 /// A short path to a folder, valid while it stays open.
-pub(crate) fn short_path(folder: &File) -> io::Result<PathBuf> {
+pub fn short_path(folder: &File) -> io::Result<PathBuf> {
     Ok(Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()))
 }
 
 /// Makes the kernel end a TCP connection whose data is not acknowledged within `timeout`.
-pub(crate) fn limit_retransmissions(socket: SockRef<'_>, timeout: Duration) -> io::Result<()> {
+pub fn limit_retransmissions(socket: SockRef<'_>, timeout: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(timeout))
 }
 
 /// The router of the IPv4 default route.
-pub(crate) async fn default_router() -> Option<Ipv4Addr> {
+pub async fn default_router() -> Option<Ipv4Addr> {
     router(&tokio::fs::read_to_string("/proc/net/route").await.ok()?)
 }
 
@@ -92,7 +92,7 @@ fn router(routes: &str) -> Option<Ipv4Addr> {
 }
 
 /// The machine's memory; a figure that cannot be read is 0.
-pub(crate) fn memory() -> Memory {
+pub fn memory() -> Memory {
     let memory = read("/proc/meminfo");
     let bytes = |name: &str| {
         let line = memory
@@ -110,7 +110,7 @@ pub(crate) fn memory() -> Memory {
 }
 
 /// The load average of the last minute, or 0 if it cannot be read.
-pub(crate) fn load() -> f64 {
+pub fn load() -> f64 {
     read("/proc/loadavg")
         .split(' ')
         .next()
@@ -120,18 +120,18 @@ pub(crate) fn load() -> f64 {
 
 /// The kernel's lists of this process's control groups and of its mounts, on a system with control
 /// groups.
-pub(crate) fn control_groups() -> Option<(String, String)> {
+pub fn control_groups() -> Option<(String, String)> {
     Some((read("/proc/self/cgroup"), read("/proc/self/mountinfo")))
 }
 
 /// The resident memory of this process.
-pub(crate) fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     let pages: u64 = read("/proc/self/statm").split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }
 
 /// Whether this process ignores SIGHUP.
-pub(crate) fn ignores_hangup() -> bool {
+pub fn ignores_hangup() -> bool {
     let status = read("/proc/self/status");
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored
@@ -147,8 +147,7 @@ fn signal_bit(signal: Signal) -> u64 {
 
 /// Whether SIGINT, SIGTERM, SIGQUIT or a fatal signal is pending for a thread. Only `mount` needs
 /// this, so macOS lacks it.
-#[cfg(not(fuzzing))]
-pub(crate) fn has_pending_termination(thread: u32) -> bool {
+pub fn has_pending_termination(thread: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
     let masks = status.lines().filter_map(|line| {
         line.strip_prefix("SigPnd:")
@@ -165,22 +164,22 @@ pub(crate) fn has_pending_termination(thread: u32) -> bool {
 }
 
 /// Asks for SIGTERM when the present parent of this process dies.
-pub(crate) fn terminate_with_parent() -> io::Result<()> {
+pub fn terminate_with_parent() -> io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::TERM))?)
 }
 
 /// Fails if this system cannot keep a task's program within its limits.
-pub(crate) fn check_supervision() -> Result<(), String> {
+pub fn check_supervision() -> Result<(), String> {
     Ok(())
 }
 
 /// Makes this process a subreaper: the new parent of its orphaned descendants.
-pub(crate) fn adopt_orphans() -> io::Result<()> {
+pub fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
 /// Lets this process and its later children use transparent huge pages.
-pub(crate) fn allow_huge_pages() {
+pub fn allow_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(false);
 }
 

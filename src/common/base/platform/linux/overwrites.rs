@@ -14,7 +14,7 @@ use rustix::{
 };
 
 /// Watches the writes to the files in some folders.
-pub(crate) struct OverwriteWatch(OwnedFd);
+pub struct OverwriteWatch(OwnedFd);
 
 impl OverwriteWatch {
     pub fn new(folders: impl IntoIterator<Item = PathBuf>) -> io::Result<Self> {

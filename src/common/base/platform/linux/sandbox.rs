@@ -34,7 +34,7 @@ fn ruleset(landlock: u8) -> Result<RulesetCreated, RulesetError> {
 
 /// Chooses the version of Landlock for a sandbox that also grants read access to `read`. Fails if
 /// the kernel cannot enforce that sandbox.
-pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
+pub fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
     let tested = std::env::var(TEST_VERSION_VARIABLE)
         .ok()
         .and_then(|version| version.parse().ok());
@@ -85,7 +85,7 @@ pub(super) fn bind_only_in(folder: &Path) -> Result<(), RulesetError> {
 /// Irreversibly confines this process and its descendants to these paths. The process must have one
 /// thread, and must have been started by [`spawn_brokered`](super::spawn_brokered) with the same
 /// version of Landlock.
-pub(crate) fn enter_sandbox(
+pub fn enter_sandbox(
     landlock: u8,
     readable: impl Iterator<Item = PathBuf>,
     writable: impl Iterator<Item = PathBuf>,

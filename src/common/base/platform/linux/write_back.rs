@@ -12,12 +12,12 @@ const OVERLAY: u32 = 0x794c_7630;
 
 /// Whether a file's own file system has no disk. Unlike [`write_back_of`], it is cheap enough to
 /// ask for each file.
-pub(crate) fn is_in_memory(file: &File) -> bool {
+pub fn is_in_memory(file: &File) -> bool {
     fstatfs(file).is_ok_and(has_no_disk)
 }
 
 /// When the file system of `path` writes dirty pages back.
-pub(crate) fn write_back_of(path: &Path) -> WriteBack {
+pub fn write_back_of(path: &Path) -> WriteBack {
     match statfs(path) {
         Ok(system) if has_no_disk(system) => WriteBack::Never,
         Ok(system) if system.f_type as u32 == OVERLAY => {
@@ -28,7 +28,7 @@ pub(crate) fn write_back_of(path: &Path) -> WriteBack {
 }
 
 /// Writes back the dirty pages of all files in the file system of `file`.
-pub(crate) fn sync_file_system(file: &File) -> io::Result<()> {
+pub fn sync_file_system(file: &File) -> io::Result<()> {
     Ok(syncfs(file)?)
 }
 

@@ -239,7 +239,7 @@ async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
 /// The records of ipfs/gateway-conformance.
 #[test]
 fn published_records_are_judged_as_by_others() {
-    let Some(folder) = crate::base::vectors::published("ipns") else {
+    let Some(folder) = test_support::published("ipns") else {
         return;
     };
 

@@ -69,7 +69,7 @@ impl Behaviour {
         };
 
         for address in expired {
-            tracing::info!(%address, "this node is no longer reachable at an address");
+            info!(%address, "this node is no longer reachable at an address");
             self.events.push_back(ToSwarm::ExternalAddrExpired(address));
         }
 

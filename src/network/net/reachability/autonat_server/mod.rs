@@ -43,7 +43,7 @@ pub(in crate::net) fn start(
     tasks.spawn("autonat server", async move {
         match DialBack::new(&connectivity, book) {
             Ok(prober) => serve(inbound, &prober).await,
-            Err(error) => tracing::warn!(%error, "failed to start the AutoNAT server"),
+            Err(error) => warn!(%error, "failed to start the AutoNAT server"),
         }
     });
 }
@@ -99,6 +99,6 @@ async fn answer(
     };
 
     if let Ok(Err(error)) = tokio::time::timeout(REQUEST_TIMEOUT, answered).await {
-        tracing::debug!(%peer, %error, "an AutoNAT request failed");
+        debug!(%peer, %error, "an AutoNAT request failed");
     }
 }

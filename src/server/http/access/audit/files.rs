@@ -28,7 +28,7 @@ pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     if has_reached(path, FILE_BYTES) {
         // On a full disk the rotation makes room for the newest lines, which matter more.
         if let Err(error) = split_by_token(&rotated_path(path, ROTATED_FILES)) {
-            tracing::error!(%error, "failed to archive the oldest lines of the audit log");
+            error!(%error, "failed to archive the oldest lines of the audit log");
         }
         rotate(path, ROTATED_FILES)?;
     }

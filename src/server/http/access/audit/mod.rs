@@ -137,7 +137,7 @@ impl AuditLog {
         if let Err(error) = &written
             && !*failed
         {
-            tracing::error!(
+            error!(
                 %error,
                 file = %self.path.display(),
                 "failed to write the audit log; lines are dropped until it is writable again"

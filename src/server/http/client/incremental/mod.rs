@@ -42,7 +42,7 @@ const EARLY_SAVE_BYTES: u64 = 8 << 20;
 
 /// The options of an incremental add, in addition to those of a plain one.
 #[derive(Clone)]
-pub(crate) struct Incremental {
+pub struct Incremental {
     /// Where the CIDs of unchanged files are cached; `None` disables the cache.
     pub cache_folder: Option<PathBuf>,
     /// Reads every file, whatever the cache says.
@@ -65,7 +65,7 @@ impl Incremental {
 }
 
 /// The result of an incremental add.
-pub(crate) struct Uploaded {
+pub struct Uploaded {
     pub added: Added,
     /// Set if only the cluster has the content. The caller pins it, and then removes the pins of
     /// this owner.
@@ -130,7 +130,8 @@ struct Run<'a> {
 impl Client {
     /// Adds one path, or several with [`AddOptions::wrap`]. `scan` is their walk, if the caller has
     /// made it already.
-    pub(crate) async fn add_incremental(
+    #[doc(hidden)]
+    pub async fn add_incremental(
         &self,
         paths: &[PathBuf],
         options: &AddOptions,
@@ -190,9 +191,7 @@ impl Run<'_> {
                 }
                 | ClientError::Malformed { .. },
             ) => {
-                tracing::info!(
-                    "the daemon does not support incremental uploads; reading all files"
-                );
+                info!("the daemon does not support incremental uploads; reading all files");
                 return self.add_plain().await;
             }
             terms => terms?,

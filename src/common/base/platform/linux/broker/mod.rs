@@ -111,7 +111,7 @@ impl Call<'_> {
 
 /// The broker of one attempt. Dropping it ends its threads, and frees the attempt's shared memory.
 #[derive(Default)]
-pub(crate) struct Broker {
+pub struct Broker {
     stopped: Arc<OnceLock<()>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -128,7 +128,7 @@ impl Drop for Broker {
 /// Starts `command`, which will enter a sandbox that also grants `read` and `write`, and its
 /// broker. All descendants of the current process count as the attempt's, and so does its working
 /// directory. Where [`check_broker`] fails, the sandbox denies what the broker would permit.
-pub(crate) fn spawn_brokered(
+pub fn spawn_brokered(
     mut command: Command,
     landlock: u8,
     read: &[PathBuf],
@@ -194,7 +194,7 @@ fn assisted(landlock: u8, files: &Files) -> Result<Rules, BackendError> {
 
 /// Fails if no broker can run. A process has one at most, and some container managers bring their
 /// own.
-pub(crate) fn check_broker() -> io::Result<()> {
+pub fn check_broker() -> io::Result<()> {
     on_own_thread(|| listen([(libc::SYS_kill, Vec::new())].into()).map(drop))
 }
 
