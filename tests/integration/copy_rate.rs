@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use ipfs_kit::base::time;
 
-use crate::common::{Cluster, until};
+use crate::common::{Cluster, sample_until};
 
 const RATE: u64 = 2 << 20;
 /// A quarter of a second at the rate, and two blocks.
@@ -46,7 +46,7 @@ fn assert_copied_within_rate(folder: &Path, chunks: usize) {
         .chain(entries.lines())
         .collect::<Vec<_>>());
 
-    until("the copies", || {
+    sample_until("the copies", || {
         let received = worker.json(&["bitswap", "stat"])["bytes_received"]
             .as_u64()
             .unwrap();

@@ -7,7 +7,9 @@ use super::loudly;
 
 /// The limit of a single wait. Reaching it means a bug, not a slow machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between polls grows with the time waited, because most polls run the binary.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// Polls until a condition holds. `what` describes it in the failure message.
 #[track_caller]
@@ -23,19 +25,38 @@ pub fn eventually<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
 
 /// As [`eventually`], with another time limit.
 #[track_caller]
-pub fn within<T>(limit: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + limit;
+pub fn within<T>(limit: Duration, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    poll_with_backoff(limit, MAX_PAUSE, what, poll)
+}
+
+/// As [`until`], with short pauses throughout, for a condition that also checks each sample.
+#[track_caller]
+pub fn sample_until(what: &str, mut condition: impl FnMut() -> bool) {
+    poll_with_backoff(WAIT_TIMEOUT, 2 * MIN_PAUSE, what, || {
+        condition().then_some(())
+    });
+}
+
+#[track_caller]
+fn poll_with_backoff<T>(
+    limit: Duration,
+    max_pause: Duration,
+    what: &str,
+    mut poll: impl FnMut() -> Option<T>,
+) -> T {
+    let began = Instant::now();
     loop {
         if let Some(answer) = poll() {
             return answer;
         }
 
+        let waited = began.elapsed();
         assert!(
-            Instant::now() < deadline,
+            waited < limit,
             "timed out after {} s waiting for: {what}",
             limit.as_secs()
         );
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((waited / 3).clamp(MIN_PAUSE, max_pause));
     }
 }
 
