@@ -13,7 +13,7 @@ use std::{
 
 use crate::common::{
     ABSENT, Daemon, FORM, JSON, Start, binary, binary_path, eventually, form, host_and_port, http,
-    ok_on, run_on, run_on_terminal, text_at, timed, until, write_file,
+    ok_on, require, run_on, run_on_terminal, text_at, timed, until, with_rising_limit, write_file,
 };
 use rustix::process::Signal;
 use serde_json::Value;
@@ -401,15 +401,19 @@ fn two_daemons_exchange_content() {
         &["get", ABSENT, "-o", out.to_str().unwrap()],
         &["pin", ABSENT],
     ] {
-        let text = two.fails(&[args, &["--timeout", "1s"]].concat());
-        assert!(
-            text.contains(ABSENT) && text.contains("asked 1 connected peer "),
-            "{text}"
-        );
-        assert!(
-            text.contains("1 said they do not have it") && text.contains("within 1 s"),
-            "{text}"
-        );
+        with_rising_limit(1, |seconds| {
+            let limit = format!("{seconds}s");
+            let text = two.fails(&[args, &["--timeout", limit.as_str()]].concat());
+
+            let time = format!("within {seconds} s");
+            let parts = [
+                ABSENT,
+                "asked 1 connected peer ",
+                "1 said they do not have it",
+                time.as_str(),
+            ];
+            require(parts.iter().all(|part| text.contains(*part)), &text)
+        });
     }
     assert!(!out.exists());
 
@@ -1090,12 +1094,17 @@ fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
 
     // Other reasons for waiting are reported with a suggested command.
     let waits = |args: &[&str], parts: &[&str]| {
-        let text =
-            daemon.fails(&[&["task", "submit"], args, &["--wait", "--timeout", "2s"]].concat());
-        assert!(
-            parts.iter().all(|part| text.matches(part).count() == 2),
-            "as a remark and in the error: {text}"
-        );
+        with_rising_limit(2, |seconds| {
+            let limit = format!("{seconds}s");
+            let wait = ["--wait", "--timeout", limit.as_str()];
+            let text = daemon.fails(&[&["task", "submit"][..], args, &wait[..]].concat());
+
+            // Once as a remark, and once in the error.
+            require(
+                parts.iter().all(|part| text.matches(*part).count() == 2),
+                &text,
+            )
+        });
     };
     waits(
         &["rendering"],
@@ -1121,12 +1130,15 @@ fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
     assert!(String::from_utf8_lossy(&out.stderr).contains("No worker is admitted"));
 
     // A terminal also shows the elapsed time.
-    let text = stderr_on_terminal(
-        &daemon,
-        &["task", "submit", "rendering", "--wait", "--timeout", "3s"],
-    );
-    assert!(
-        text.contains("the task is pending, 2 s") && text.contains("No worker is admitted"),
-        "{text}"
-    );
+    with_rising_limit(3, |seconds| {
+        let limit = format!("{seconds}s");
+        let text = stderr_on_terminal(
+            &daemon,
+            &["task", "submit", "rendering", "--wait", "--timeout", &limit],
+        );
+
+        let shows_time =
+            (2..seconds).any(|elapsed| text.contains(&format!("the task is pending, {elapsed} s")));
+        require(shows_time && text.contains("No worker is admitted"), &text)
+    });
 }

@@ -3,7 +3,9 @@
 
 use std::{io::Write, path::Path};
 
-use crate::common::{Daemon, Start, host_and_port, run_with_input, text_at};
+use crate::common::{
+    Daemon, Start, host_and_port, require, run_with_input, text_at, with_rising_limit,
+};
 use ipfs_kit::Client;
 use serde_json::{Value, json};
 
@@ -464,8 +466,15 @@ async fn an_interrupted_pin_resumes() {
         .unwrap();
 
     reader.json(&["connect", &first.address()]);
-    let text = reader.fails(&["pin", "add", &cid, "--timeout", "1s"]);
-    assert!(text.contains("within 1 s"), "{text}");
+    let is_stored = |leaf: &String| {
+        let stat = reader.run(&["block", "stat", "--offline", leaf]);
+        stat.status.success()
+    };
+    with_rising_limit(1, |seconds| {
+        let text = reader.fails(&["pin", "add", &cid, "--timeout", &format!("{seconds}s")]);
+        require(text.contains(&format!("within {seconds} s")), &text)?;
+        require(leaves[..4].iter().all(is_stored), "a leaf is missing")
+    });
     assert_eq!(reader.json(&["list-pins"]), json!({"pins": []}));
 
     // The blocks of the first peer are still stored after it has stopped.

@@ -4,7 +4,9 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, JSON, Start, binary, eventually, http, until};
+use crate::common::{
+    Daemon, JSON, Start, binary, eventually, http, require, until, with_rising_limit,
+};
 
 /// A daemon in `folder` with the plugin `Greeter`, whose entry has `more` keys.
 pub fn start(folder: &Path, more: &str) -> Daemon {
@@ -170,15 +172,21 @@ fn events_continue_after_one_that_ended_the_plugin() {
 
 #[test]
 fn a_late_plugin_is_killed_with_its_children() {
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path(), "timeout: 2s");
-    assert!(
-        daemon
-            .fails(&["plugin", "call", "Greeter.hang"])
-            .contains("did not answer in time")
-    );
-    ends(&fs::read_to_string(folder.path().join("hanging")).unwrap());
-    runs_after(&daemon, 1);
+    with_rising_limit(2, |seconds| {
+        let folder = tempfile::tempdir().unwrap();
+        let daemon = start(folder.path(), &format!("timeout: {seconds}s"));
+        runs_after(&daemon, 0);
+
+        let error = daemon.fails(&["plugin", "call", "Greeter.hang"]);
+        assert!(error.contains("did not answer in time"), "{error}");
+
+        let child = fs::read_to_string(folder.path().join("hanging")).unwrap_or_default();
+        require(!child.is_empty(), "the plugin has started no child")?;
+
+        ends(&child);
+        runs_after(&daemon, 1);
+        Ok(())
+    });
 }
 
 #[test]

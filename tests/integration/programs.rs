@@ -13,7 +13,8 @@ use std::{
 use rustix::process::Signal;
 
 use crate::common::{
-    Daemon, JSON, Start, binary, eventually, http, loudly, text_at, until, voter_count,
+    Daemon, JSON, Start, binary, eventually, http, loudly, require, text_at, until, voter_count,
+    with_rising_limit,
 };
 
 /// What the test's program does, by its first argument.
@@ -564,18 +565,15 @@ fn a_running_task_is_followed_explained_and_cancelled() {
             .contains("the task did not complete (cancelled)")
     );
 
-    let error = daemon.fails(&[
-        "job",
-        "run",
-        "noop",
-        "--over",
-        &list,
-        "--needs",
-        "gpu",
-        "--timeout",
-        "1s",
-    ]);
-    assert!(error.contains("no task has ended for 1s"), "{error}");
+    with_rising_limit(1, |seconds| {
+        let error = daemon.fails_line(&format!(
+            "job run noop --over {list} --needs gpu --timeout {seconds}s"
+        ));
+        require(
+            error.contains(&format!("no task has ended for {seconds}s")),
+            &error,
+        )
+    });
     until("its task is cancelled", || {
         daemon.json(&["task", "list"])["tasks"].get(0).is_none()
     });
@@ -805,18 +803,12 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
     assert!((478..=480).contains(&minutes(&id(&["task", "retry", &task]))));
     assert!((718..=720).contains(&minutes(&id(&["task", "retry", &task, "--timeout", "12h"]))));
 
-    let error = daemon.fails(&[
-        "task",
-        "submit",
-        "noop",
-        "--needs",
-        "absent",
-        "--direct",
-        "--wait",
-        "--timeout",
-        "2s",
-    ]);
-    assert!(error.contains("ipfs-kit task watch"), "{error}");
+    with_rising_limit(2, |seconds| {
+        let error = daemon.fails_line(&format!(
+            "task submit noop --needs absent --direct --wait --timeout {seconds}s"
+        ));
+        require(error.contains("ipfs-kit task watch"), &error)
+    });
 }
 
 /// As [`master`], once it has founded its cluster.

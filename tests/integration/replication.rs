@@ -7,7 +7,10 @@ use std::{
     process::Stdio,
 };
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, http, text_at, timed, until};
+use crate::common::{
+    Cluster, Daemon, Start, binary, eventually, http, require, text_at, timed, until,
+    with_rising_limit,
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -179,7 +182,11 @@ fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
 
 /// Reads a request from the next connection; returns it with its first line.
 fn next_request(api: &TcpListener) -> (TcpStream, String) {
-    let mut stream = BufReader::new(eventually("a further request", || api.accept().ok()).0);
+    read_request(eventually("a further request", || api.accept().ok()).0)
+}
+
+fn read_request(stream: TcpStream) -> (TcpStream, String) {
+    let mut stream = BufReader::new(stream);
     stream.get_ref().set_nonblocking(false).unwrap();
     let head: Vec<_> = stream
         .by_ref()
@@ -267,19 +274,13 @@ fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
     let master = &cluster.masters[0];
     let missing = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm";
 
-    let error = master.fails(&[
-        "cluster",
-        "pin",
-        "add",
-        missing,
-        "--wait",
-        "--timeout",
-        "4s",
-    ]);
-    assert!(
-        error.contains("too few copies after 4s") && error.contains("0 of 2 copies"),
-        "{error}"
-    );
+    with_rising_limit(4, |seconds| {
+        let error = master.fails_line(&format!(
+            "cluster pin add {missing} --wait --timeout {seconds}s"
+        ));
+        let names_limit = error.contains(&format!("too few copies after {seconds}s"));
+        require(names_limit && error.contains("0 of 2 copies"), &error)
+    });
     assert_eq!(
         master.json(&["cluster", "pin", "ls"])["pins"][0]["cid"],
         missing
@@ -652,6 +653,11 @@ fn unpinning_a_copy_names_the_command_for_cluster_pins() {
 
 #[test]
 fn no_request_waits_for_copies_beyond_the_timeout() {
+    with_rising_limit(4, check_that_waits_shrink);
+}
+
+/// Answers a `cluster pin add --wait` that has this timeout, until it asks for a shorter wait.
+fn check_that_waits_shrink(seconds: u64) -> Result<(), String> {
     let api = TcpListener::bind("127.0.0.1:0").unwrap();
     api.set_nonblocking(true).unwrap();
     let address = api.local_addr().unwrap().to_string();
@@ -665,7 +671,7 @@ fn no_request_waits_for_copies_beyond_the_timeout() {
         "pin",
         "--wait",
         "--timeout",
-        "4s",
+        &format!("{seconds}s"),
     ]);
     let mut child = command.stderr(Stdio::null()).spawn().unwrap();
 
@@ -679,12 +685,30 @@ fn no_request_waits_for_copies_beyond_the_timeout() {
         "copies": [],
     });
     // Each answer comes at once, so the waits have to become shorter than half the timeout.
-    loop {
-        let (mut stream, line) = next_request(&api);
-        if line.contains("wait_ms=") && !line.contains("wait_ms=2000") {
-            break;
+    let mut first_wait_ms = None;
+    let has_shrunk = loop {
+        let connection = eventually("a further request, or the command's end", || {
+            match api.accept() {
+                Ok((stream, _)) => Some(Some(stream)),
+                Err(_) => child.try_wait().unwrap().map(|_| None),
+            }
+        });
+        let Some(connection) = connection else {
+            break false;
+        };
+
+        let (mut stream, line) = read_request(connection);
+        if let Some((_, rest)) = line.split_once("wait_ms=") {
+            let wait_ms: u64 = rest.split(['&', ' ']).next().unwrap().parse().unwrap();
+            if wait_ms < *first_wait_ms.get_or_insert(wait_ms) {
+                break true;
+            }
         }
+
         write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}").unwrap();
-    }
+    };
+
     assert!(!child.wait().unwrap().success());
+    assert!(first_wait_ms <= Some(seconds * 1_000 / 2));
+    require(has_shrunk, "no wait was shorter than the first")
 }

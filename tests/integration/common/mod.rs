@@ -2,7 +2,8 @@
 //! loopback ports, and runs commands and HTTP requests against them.
 //!
 //! Start with [`Daemon`] for one node, or [`Cluster`] for several. Wait with [`until`] or
-//! [`eventually`]. A test that cannot run on this machine says so with [`loudly`].
+//! [`eventually`]. A check that races against a time limit of the product uses
+//! [`with_rising_limit`]. A test that cannot run on this machine says so with [`loudly`].
 
 mod cluster;
 mod command;

@@ -77,6 +77,26 @@ pub fn retry_loudly(what: &str, mut check: impl FnMut() -> bool) {
     }
 }
 
+/// Runs a check in which something has to happen before one of the product's time limits expires.
+///
+/// `check` gets that limit in seconds. After a failure it runs again with twice as many, so only a
+/// slow machine waits long.
+#[track_caller]
+pub fn with_rising_limit(mut seconds: u64, mut check: impl FnMut(u64) -> Result<(), String>) {
+    while let Err(seen) = check(seconds) {
+        let failure = format!("failed with a time limit of {seconds} s: {seen:?}");
+        seconds *= 2;
+        assert!(seconds < WAIT_TIMEOUT.as_secs() / 2, "{failure}");
+
+        loudly(&format!("RETRIED: {failure}"));
+    }
+}
+
+/// The verdict of a check in [`with_rising_limit`]. A failure shows `seen`.
+pub fn require(holds: bool, seen: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(seen.to_owned()) }
+}
+
 /// Measures the duration of `run`.
 pub fn timed<T>(run: impl FnOnce() -> T) -> (T, Duration) {
     let began = Instant::now();

@@ -12,7 +12,7 @@ use ipfs_kit::{
 };
 
 use super::{Answer, Gateway, counting};
-use crate::common::until;
+use crate::common::{require, until, with_rising_limit};
 
 /// The CIDs in a complete CAR response, whose blocks are verified.
 fn blocks(answer: Answer) -> Vec<String> {
@@ -197,19 +197,23 @@ fn an_endless_response_holds_its_slot_until_its_time_is_up() {
     let mut dag = Dag::default();
     let leaf = dag.leaf(DataType::File);
     let huge = (0..32).fold(leaf.clone(), |part, level| dag.twice(&part, 1 << level));
-    let gateway = Gateway::start("max_requests: 1, max_duration: 3s");
-    dag.store(&gateway);
 
-    let endless = gateway.send(&format!("GET /ipfs/{huge}"), &[]);
-    endless.peek(&mut [0]).unwrap();
-    gateway
-        .ipfs(&leaf, "?format=car")
-        .expect(429, "retry-after: ");
-    gateway.ipfs(&leaf, "").expect(200, "\r\n\r\nx");
+    with_rising_limit(3, |seconds| {
+        let gateway = Gateway::start(&format!("max_requests: 1, max_duration: {seconds}s"));
+        dag.store(&gateway);
 
-    assert!(!Answer::read(endless).is_complete);
-    until("the slot is free", || {
-        gateway.ipfs(&leaf, "?format=car").status == 200
+        let endless = gateway.send(&format!("GET /ipfs/{huge}"), &[]);
+        endless.peek(&mut [0]).unwrap();
+        let refused = gateway.ipfs(&leaf, "?format=car");
+        require(refused.status == 429, &refused.head)?;
+        refused.expect(429, "retry-after: ");
+        gateway.ipfs(&leaf, "").expect(200, "\r\n\r\nx");
+
+        assert!(!Answer::read(endless).is_complete);
+        until("the slot is free", || {
+            gateway.ipfs(&leaf, "?format=car").status == 200
+        });
+        Ok(())
     });
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{Answer, Gateway, MISSING, ONE, counting, subdomain};
-use crate::common::{Daemon, Start, http, until};
+use crate::common::{Daemon, Start, http, require, until, with_rising_limit};
 
 #[test]
 fn only_a_chosen_port_has_to_be_free() {
@@ -89,15 +89,20 @@ fn content_of_peers_is_fetched_unless_only_local_content_is_served() {
 
 #[test]
 fn a_timeout_says_what_was_tried() {
-    let answer = Gateway::start("timeout: 1s").ipfs(MISSING, "");
-    answer.expect(
-        504,
-        &format!("{MISSING} was not found locally; asked 0 connected peers"),
-    );
-    assert_eq!(
-        (answer.header("cache-control"), answer.header("retry-after")),
-        ("no-store", "10")
-    );
+    with_rising_limit(1, |seconds| {
+        let answer = Gateway::start(&format!("timeout: {seconds}s")).ipfs(MISSING, "");
+        assert_eq!(answer.status, 504);
+
+        let error = String::from_utf8_lossy(&answer.body);
+        let tried = format!("{MISSING} was not found locally; asked 0 connected peers");
+        require(error.contains(&tried), &error)?;
+
+        assert_eq!(
+            (answer.header("cache-control"), answer.header("retry-after")),
+            ("no-store", "10")
+        );
+        Ok(())
+    });
 }
 
 #[test]

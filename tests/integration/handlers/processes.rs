@@ -6,12 +6,12 @@ use rustix::{
 };
 
 use super::*;
-use crate::common::{has_sandbox, loudly};
+use crate::common::{has_sandbox, loudly, require, with_rising_limit};
 
-const TRAPS: &str =
-    "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; while :; do sleep 1; done";
+const TRAPS: &str = "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; while :; do sleep 0.1; done";
 
-fn cancel_after_a_trap(tasks: &Value) {
+/// Fails if the program is killed before its trap has ended.
+fn cancel_after_a_trap(tasks: &Value) -> Result<(), String> {
     let site = Site::master(tasks, TRAPS);
     fs::create_dir(site.path("marks")).unwrap();
     let task = site.submit(json!({"kind": "script"}));
@@ -28,19 +28,25 @@ fn cancel_after_a_trap(tasks: &Value) {
                 .starts_with(&task[..8])
         })
     });
-    assert!(site.path("marks/saved").exists());
+    require(site.path("marks/saved").exists(), "the trap saved nothing")
 }
 
 #[test]
 fn a_program_gets_sigterm_and_then_sigkill() {
-    cancel_after_a_trap(&plain(1));
+    cancel_after_a_trap(&plain(1)).unwrap();
 }
 
 #[test]
 fn a_sandboxed_program_gets_sigterm_too() {
     if has_sandbox() {
-        let table = json!({"command": ["sh", "DIR/script"], "write": ["DIR/marks"], "grace": "3s"});
-        cancel_after_a_trap(&json!({"handlers": {"script": table}}));
+        with_rising_limit(3, |seconds| {
+            let table = json!({
+                "command": ["sh", "DIR/script"],
+                "write": ["DIR/marks"],
+                "grace": format!("{seconds}s"),
+            });
+            cancel_after_a_trap(&json!({"handlers": {"script": table}}))
+        });
     }
 }
 

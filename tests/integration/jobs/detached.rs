@@ -9,7 +9,8 @@ use serde_json::json;
 
 use super::world::{World, failed, failed_entries};
 use crate::common::{
-    Daemon, Start, binary, files_below, http, http_json, text_at, until, voter_count,
+    Daemon, Start, binary, files_below, http, http_json, require, text_at, until, voter_count,
+    with_rising_limit,
 };
 
 fn detach(world: &World, daemon: &Daemon) -> String {
@@ -158,11 +159,10 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
         "{running}"
     );
 
-    assert!(
-        leecher
-            .fails(&["job", "wait", &id, "--timeout", "1s"])
-            .contains("it continues")
-    );
+    with_rising_limit(1, |seconds| {
+        let error = leecher.fails_line(&format!("job wait {id} --timeout {seconds}s"));
+        require(error.contains("it continues"), &error)
+    });
     assert!(
         leecher
             .fails(&["job", "cancel", &id])
