@@ -605,7 +605,9 @@ fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
     holder.stop();
     seeker.stop();
     let between = Daemon::start(&between.stop(), &start);
-    let record = find_provider(&between).expect("the record was kept over the restart");
+    let record = eventually("the record was kept over the restart", || {
+        find_provider(&between)
+    });
     assert_eq!(
         (&record["id"], &record["from"]),
         (&peer.into(), &between.peer.as_str().into()),

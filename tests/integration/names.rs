@@ -213,9 +213,17 @@ fn a_record_is_renewed_as_long_as_its_key_exists() {
     node.ok(&["name", "publish", "-k", "brief", "--lifetime", "4s", ONE]);
     node.ok(&["key", "rename", "brief", "renamed"]);
 
-    let first = record(&node, &name, &file);
+    // While a renewal is late, the name has no valid record.
+    let current = || {
+        let out = node.run(&["name", "get", &name]);
+        out.status.success().then(|| {
+            fs::write(&file, &out.stdout).unwrap();
+            node.json(&["name", "inspect", file.to_str().unwrap()])
+        })
+    };
+    let first = eventually("it has a record", current);
     let renewed = eventually("it is renewed", || {
-        Some(record(&node, &name, &file)).filter(|record| record["expires"] != first["expires"])
+        current().filter(|record| record["expires"] != first["expires"])
     });
     assert_eq!(
         (&renewed["sequence"], &renewed["value"]),

@@ -9,7 +9,8 @@ use std::{
 };
 
 use crate::common::{
-    ABSENT, Daemon, Start, binary, eventually, http_json, run_on_terminal, text_at,
+    ABSENT, Daemon, Screen, Start, binary, eventually, http_json, run_on_screen, run_on_terminal,
+    text_at, until,
 };
 use serde_json::{Value, json};
 
@@ -310,9 +311,14 @@ fn waiting_commands_report_the_queried_peers() {
     let waits = || http_json(&daemon, "GET /api/v1/waits", "");
     assert_eq!(waits(), json!({"peers": 1, "waits": []}));
 
+    let screen = Screen::default();
     std::thread::scope(|scope| {
-        let sandbox = &sandbox;
-        let reading = scope.spawn(move || sandbox.watched(&["cat", cid]));
+        let reading = scope.spawn(|| run_on_screen(sandbox.command(&["cat", cid]), &screen));
+        let peers = "1 peer connected, 1 asked (1 without it), 0 providers found";
+        until("the terminal shows the peer's answer", || {
+            screen.text().contains(peers)
+        });
+
         let wait = eventually("it to be waited for", || {
             let wait = waits()["waits"][0].clone();
             (wait["waited_ms"].as_u64()? >= 3000).then_some(wait)
@@ -325,16 +331,13 @@ fn waiting_commands_report_the_queried_peers() {
         );
 
         other.ok(&["add", late.to_str().unwrap()]);
-        let (out, seen) = reading.join().unwrap();
+        let out = reading.join().unwrap();
+        let seen = screen.text();
         assert!(
             out.status.success() && out.stdout == b"it comes late",
             "{out:?}"
         );
         assert!(seen.contains(&format!("waiting for {cid}")), "{seen:?}");
-        assert!(
-            seen.contains("1 peer connected, 1 asked (1 without it), 0 providers found"),
-            "{seen:?}"
-        );
         assert!(final_text(&seen).trim().is_empty(), "{seen:?}");
     });
 

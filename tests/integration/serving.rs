@@ -249,7 +249,10 @@ fn the_log_changes_its_levels_is_followed_and_rotates() {
         serde_json::from_str::<Value>(&line).unwrap()["logger"],
         "api"
     );
-    assert!(log("daemon.log.2").unwrap().contains("/workers") && log("daemon.log.3").is_err());
+    until("the log has rotated twice", || {
+        log("daemon.log.2").is_ok_and(|text| text.contains("/workers"))
+    });
+    assert!(log("daemon.log.3").is_err());
 
     assert_eq!(daemon.json(&["shutdown"])["stopped"], true);
     let again = Daemon::start(

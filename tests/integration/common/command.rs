@@ -5,6 +5,7 @@ use std::{
     io::{Read, Write},
     path::Path,
     process::{Command, Output, Stdio},
+    sync::{Arc, Mutex},
 };
 
 use rustix::{
@@ -93,7 +94,24 @@ pub fn run_with_input(command: &mut Command, input: &[u8]) -> Output {
 }
 
 /// Runs a command with a terminal as its standard error; also returns what it wrote there.
-pub fn run_on_terminal(mut command: Command) -> (Output, String) {
+pub fn run_on_terminal(command: Command) -> (Output, String) {
+    let screen = Screen::default();
+    let out = run_on_screen(command, &screen);
+    (out, screen.text())
+}
+
+/// What a command has written to its terminal so far.
+#[derive(Clone, Default)]
+pub struct Screen(Arc<Mutex<Vec<u8>>>);
+
+impl Screen {
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned()
+    }
+}
+
+/// As [`run_on_terminal`], while another thread can read `screen`.
+pub fn run_on_screen(mut command: Command, screen: &Screen) -> Output {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&master).unwrap();
     unlockpt(&master).unwrap();
@@ -109,11 +127,14 @@ pub fn run_on_terminal(mut command: Command) -> (Output, String) {
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
     let terminal = rustix::fs::open(name.as_c_str(), flags, Mode::empty()).unwrap();
 
+    let screen = screen.clone();
     let reader = std::thread::spawn(move || {
-        let mut written = Vec::new();
+        let mut master = File::from(master);
+        let mut buffer = [0; 4096];
         // Reading a pseudo-terminal ends with EIO once no process has it open.
-        let _ = File::from(master).read_to_end(&mut written);
-        String::from_utf8_lossy(&written).into_owned()
+        while let Ok(count @ 1..) = master.read(&mut buffer) {
+            screen.0.lock().unwrap().extend_from_slice(&buffer[..count]);
+        }
     });
 
     let out = command
@@ -123,5 +144,6 @@ pub fn run_on_terminal(mut command: Command) -> (Output, String) {
         .unwrap();
     // The command holds the terminal open.
     drop(command);
-    (out, reader.join().unwrap())
+    reader.join().unwrap();
+    out
 }
