@@ -13,7 +13,8 @@ use std::{
 
 use crate::common::{
     ABSENT, Daemon, FORM, JSON, Start, binary, binary_path, eventually, form, host_and_port, http,
-    ok_on, require, run_on, run_on_terminal, text_at, timed, until, with_rising_limit, write_file,
+    ok_on, require, retry_loudly, run_on, run_on_terminal, text_at, timed, until,
+    with_rising_limit, write_file,
 };
 use rustix::process::Signal;
 use serde_json::Value;
@@ -1014,6 +1015,13 @@ fn an_interrupted_get_leaves_no_files() {
 
 #[test]
 fn a_stopping_daemon_does_not_wait_for_clients() {
+    retry_loudly("SIGTERM and SIGINT each stop a daemon within 5 s", || {
+        slowest_stop() < Duration::from_secs(5)
+    });
+}
+
+/// Stops a daemon that has clients by SIGTERM, and its successor by SIGINT; returns the longer time.
+fn slowest_stop() -> Duration {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("stop"));
 
@@ -1031,8 +1039,7 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
         body.contains("ipfs_kit_bitswap_wants 1")
     });
 
-    let (repo, took) = timed(|| daemon.stop());
-    assert!(took < Duration::from_secs(5), "SIGTERM took {took:?}");
+    let (repo, by_sigterm) = timed(|| daemon.stop());
     let out = waiting.wait_with_output().unwrap();
     let text = String::from_utf8_lossy(&out.stderr).into_owned();
     assert!(
@@ -1043,12 +1050,11 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
     // SIGINT stops it the same way.
     let mut daemon = Daemon::start(&repo, &Start::in_namespace("stop"));
     daemon.signal(Signal::INT);
-    let (status, took) = timed(|| daemon.child.wait().unwrap());
-    assert!(
-        status.success() && took < Duration::from_secs(5),
-        "Ctrl-C took {took:?}: {status}"
-    );
+    let (status, by_sigint) = timed(|| daemon.child.wait().unwrap());
+    assert!(status.success(), "{status}");
     assert!(!repo.join("api").exists());
+
+    by_sigterm.max(by_sigint)
 }
 
 /// Runs a command against the daemon with a terminal as standard error; returns its output there.

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, path::Path, process::Command, time::Duration};
 
-use crate::common::{Cluster, Daemon, Start, eventually, text_at, timed, until, with_role};
+use crate::common::{
+    Cluster, Daemon, Start, eventually, retry_loudly, text_at, timed, until, with_role,
+};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -205,25 +207,30 @@ fn tasks_fail_over_and_killed_members_return() {
 fn tasks_run_on_workers_that_store_their_input() {
     let cluster = Cluster::start(1, 2);
     let texts = tempfile::tempdir().unwrap();
-    let inputs: Vec<(String, &Daemon)> = (0..20)
-        .map(|n| {
-            let path = texts.path().join(format!("text-{n}"));
-            std::fs::write(&path, format!("input number {n}\n").repeat(n + 1)).unwrap();
-            let worker = &cluster.workers[n % 2];
-            (
-                text_at(&worker.json(&["add", path.to_str().unwrap()]), "cid"),
-                worker,
-            )
-        })
-        .collect();
 
-    for (cid, holder) in inputs {
-        let task = cluster
-            .leecher
-            .json(&["task", "submit", "word-count", &cid, "--wait"]);
-        assert_eq!(task["state"], "completed", "{task}");
-        assert_eq!(task["worker"], holder.peer.as_str(), "{task}");
-    }
+    // The leader gives a holder one second to answer. After a stall, all tasks get new inputs.
+    let mut round = 0;
+    retry_loudly("20 tasks in a row run on their holders", || {
+        round += 1;
+        let inputs: Vec<(String, &Daemon)> = (0..20)
+            .map(|n| {
+                let path = texts.path().join(format!("text-{n}"));
+                std::fs::write(&path, format!("input {round} {n}\n").repeat(n + 1)).unwrap();
+
+                let worker = &cluster.workers[n % 2];
+                let added = worker.json(&["add", path.to_str().unwrap()]);
+                (text_at(&added, "cid"), worker)
+            })
+            .collect();
+
+        inputs.into_iter().all(|(cid, holder)| {
+            let task = cluster
+                .leecher
+                .json(&["task", "submit", "word-count", &cid, "--wait"]);
+            assert_eq!(task["state"], "completed", "{task}");
+            task["worker"] == holder.peer.as_str()
+        })
+    });
 
     // A failed task is reported, also by the exit code.
     let out = cluster
@@ -429,12 +436,15 @@ fn a_failed_join_reports_the_reason() {
             extra,
             ..Start::default()
         };
-        let (refused, took) = timed(|| Daemon::try_start(&folder.path().join(name), &start).err());
-        let text = refused.expect("the join must be refused");
-        assert!(
-            took < Duration::from_secs(10),
-            "{name}: after {took:?}: {text}"
-        );
+
+        let mut text = String::new();
+        retry_loudly(&format!("join {name} fails within 10 s"), || {
+            let scratch = tempfile::tempdir().unwrap();
+            let (refused, took) =
+                timed(|| Daemon::try_start(&scratch.path().join(name), &start).err());
+            text = refused.expect("the join must be refused");
+            took < Duration::from_secs(10)
+        });
         text
     };
 

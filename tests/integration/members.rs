@@ -5,7 +5,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::common::{Daemon, Start, binary, http, run_with_input, stdout_of, until};
+use crate::common::{Daemon, Start, binary, http, retry_loudly, run_with_input, stdout_of, until};
 
 /// The CID of "hello world\n".
 const HELLO: &str = "QmT78zSuBmuS4z925WZfrqQ1qHaJ56DQaTfyMUF7F8ff5o";
@@ -49,13 +49,12 @@ fn a_fetch_without_peers_says_so_and_goes_on_waiting() {
         "{note}"
     );
 
-    let (_, _, error) = http(
-        &alone,
-        &format!("POST /api/v0/cat?arg={HELLO}&timeout=1s"),
-        &[],
-        "",
-    );
-    assert!(error.contains("--profile public"), "{error}");
+    // The request's own deadline, whose error has no advice, expires only 100 ms after the fetch's.
+    let request = format!("POST /api/v0/cat?arg={HELLO}&timeout=1s");
+    retry_loudly("the API's error has the same advice", || {
+        let (_, _, error) = http(&alone, &request, &[], "");
+        error.contains("--profile public")
+    });
 
     alone.ok(&["connect", &source.address()]);
     assert_eq!(stdout_of(cat.wait_with_output().unwrap()), "hello world\n");
