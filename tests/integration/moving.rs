@@ -215,6 +215,11 @@ fn a_repo_export_round_trips() {
     daemon.ok(&["files", "stat", "/mine"]);
 }
 
+/// The time until the next kill. It grows by half, so that a slow machine needs few more attempts.
+fn kill_delay(kills: i32) -> Duration {
+    Duration::from_millis(60).mul_f64(1.5_f64.powi(kills))
+}
+
 /// Runs a command and kills it after `after`; returns whether it had succeeded by then.
 fn ends_before_kill(repo: &Path, args: &[&str], after: Duration) -> bool {
     let mut child = binary()
@@ -241,7 +246,7 @@ fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
     let export = ["repo", "export", out.to_str().unwrap()];
 
     let mut kills = 0;
-    while !ends_before_kill(&from, &export, Duration::from_millis(60 * (kills + 1))) {
+    while !ends_before_kill(&from, &export, kill_delay(kills)) {
         kills += 1;
         // The kill may have come after its last line.
         if out.exists() {
@@ -255,7 +260,7 @@ fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
     let import = ["repo", "import", out.to_str().unwrap()];
     let mut kills = 0;
     let mut had = 0;
-    while !ends_before_kill(&to, &import, Duration::from_millis(60 * (kills + 1))) {
+    while !ends_before_kill(&to, &import, kill_delay(kills)) {
         kills += 1;
         ok_on(&to, &["pin", "verify"]);
         // Imported content stays.

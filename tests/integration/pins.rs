@@ -190,19 +190,14 @@ fn pin_commands_work() {
     assert!(daemon.fails(&["pin"]).contains("pin CID"));
 
     // Many arguments on standard input, in one request.
-    let many: Vec<String> = (0..70)
-        .map(|n| {
-            let at = temp.path().join("many");
-            std::fs::write(&at, format!("one of many: {n}")).unwrap();
-            at
-        })
-        .map(|at| {
-            text_at(
-                &daemon.json(&["add", "--no-pin", at.to_str().unwrap()]),
-                "cid",
-            )
-        })
-        .collect();
+    let files = temp.path().join("many");
+    std::fs::create_dir(&files).unwrap();
+    for n in 0..70 {
+        std::fs::write(files.join(n.to_string()), format!("one of many: {n}")).unwrap();
+    }
+    let added = daemon.json(&["add", "-r", "--no-pin", files.to_str().unwrap()]);
+    let refs = daemon.text(&["refs", &text_at(&added, "cid")]);
+    let many: Vec<&str> = refs.lines().collect();
 
     let out = run_with_input(
         daemon.command().args(["pin", "add"]),

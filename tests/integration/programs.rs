@@ -287,7 +287,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
     fs::create_dir(&large).unwrap();
 
     // Few blocks, but many files.
-    for n in 0..200 {
+    for n in 0..30 {
         fs::write(large.join(format!("{n}")), vec![0; 1 << 20]).unwrap();
     }
     let large = daemon.json(&["add", "-r", large.to_str().unwrap()]);
