@@ -1020,7 +1020,7 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
     });
 }
 
-/// Stops a daemon that has clients by SIGTERM, and its successor by SIGINT; returns the longer time.
+/// Stops a daemon that has clients by SIGTERM, and the next by SIGINT; returns the longer time.
 fn slowest_stop() -> Duration {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("stop"));

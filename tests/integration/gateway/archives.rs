@@ -194,11 +194,11 @@ fn hostile_dags_meet_limits() {
 
 #[test]
 fn an_endless_response_holds_its_slot_until_its_time_is_up() {
-    let mut dag = Dag::default();
-    let leaf = dag.leaf(DataType::File);
-    let huge = (0..32).fold(leaf.clone(), |part, level| dag.twice(&part, 1 << level));
-
     with_rising_limit(3, |seconds| {
+        let mut dag = Dag::default();
+        let leaf = dag.leaf(DataType::File);
+        let huge = (0..32).fold(leaf.clone(), |part, level| dag.twice(&part, 1 << level));
+
         let gateway = Gateway::start(&format!("max_requests: 1, max_duration: {seconds}s"));
         dag.store(&gateway);
 

@@ -8,7 +8,8 @@ use rustix::{
 use super::*;
 use crate::common::{has_sandbox, loudly, require, with_rising_limit};
 
-const TRAPS: &str = "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; while :; do sleep 0.1; done";
+const TRAPS: &str = "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; \
+    while :; do sleep 0.1; done";
 
 /// Fails if the program is killed before its trap has ended.
 fn cancel_after_a_trap(tasks: &Value) -> Result<(), String> {
