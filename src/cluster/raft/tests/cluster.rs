@@ -22,12 +22,11 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_killed_leader_is_replaced_and_comes_back_from_its_disk() {
     let mut masters = Masters::new(3, SnapshotPolicy::default()).await;
-    let first = masters.leader(&[1, 2, 3]).await;
     for i in 0..20 {
         masters.write(&format!("a{i}"), "1").await;
     }
 
-    let first = masters.leader(&[first]).await;
+    let first = masters.leader(&[1, 2, 3]).await;
     let refused = masters
         .raft(first % 3 + 1)
         .propose(vec![Request::once(found())])
@@ -158,14 +157,11 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_snapshot() {
-    let mut masters = Masters::new(
-        1,
-        SnapshotPolicy {
-            every: 100,
-            keep: 10,
-        },
-    )
-    .await;
+    let policy = SnapshotPolicy {
+        every: 100,
+        keep: 10,
+    };
+    let mut masters = Masters::timed(1, policy, STEADY).await;
 
     let mut under_way = Vec::new();
     for i in 0..250u64 {
@@ -389,13 +385,7 @@ async fn a_partitioned_master_does_not_disrupt_the_leader_when_it_returns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn leadership_is_transferred_and_members_change() {
-    // Slow enough that a busy machine is not taken for a dead one.
-    let timing = Timing {
-        heartbeat_ms: 100,
-        election_min_ms: 1_500,
-        election_max_ms: 2_000,
-    };
-    let mut masters = Masters::timed(3, SnapshotPolicy::default(), timing).await;
+    let mut masters = Masters::timed(3, SnapshotPolicy::default(), STEADY).await;
     let leader = masters.leader(&[1, 2, 3]).await;
     let to = leader % 3 + 1;
     masters.write_at(leader, "before", "1").await.unwrap();

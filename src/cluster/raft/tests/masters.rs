@@ -46,15 +46,35 @@ impl Masters {
             masters.raft(1).add_learner(node(n), info(n)).await.unwrap();
         }
         if count > 1 {
-            masters
-                .raft(1)
-                .promote((2..=count).map(node).collect())
+            timeout(PATIENCE, masters.promote_learners())
                 .await
-                .unwrap();
+                .expect("all masters vote");
         }
 
         masters.write("founded", "1").await;
         masters
+    }
+
+    /// Makes all masters voters, even if the leader changes or loses its lease halfway.
+    async fn promote_learners(&self) {
+        let all = self.running();
+        loop {
+            let raft = self.raft(self.leader(&all).await);
+            let group = raft.group();
+
+            let is_done = if group.joint {
+                raft.complete_change(&group).await.is_ok()
+            } else if raft.status().voters.len() == all.len() {
+                group.committed
+            } else {
+                let joined = all[1..].iter().copied().map(node).collect();
+                raft.promote(joined).await.is_ok()
+            };
+            if is_done {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     pub async fn add(&mut self, n: u8) {

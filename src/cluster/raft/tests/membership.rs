@@ -7,7 +7,7 @@ use crate::cluster::raft::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_change_that_stopped_halfway_outlives_its_leader_and_is_completed_by_the_next() {
-    let mut masters = Masters::new(3, SnapshotPolicy::default()).await;
+    let mut masters = Masters::timed(3, SnapshotPolicy::default(), STEADY).await;
     let first = masters.leader(&[1, 2, 3]).await;
     let rest: Vec<u8> = (1..=3).filter(|n| *n != first).collect();
 

@@ -35,6 +35,13 @@ use crate::store::{
 /// Time limit of every wait.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Raft timers with which a leader outlasts the stalls of a busy machine.
+const STEADY: Timing = Timing {
+    election_min_ms: 5_000,
+    election_max_ms: 6_000,
+    ..Timing::LAN
+};
+
 fn key(n: u8) -> Keypair {
     Keypair::ed25519_from_bytes([n; 32]).unwrap()
 }

@@ -71,7 +71,7 @@ async fn beat(
     timeout(limit, beating).await.ok()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     let (far, mut streams) = mpsc::channel(4);
     let link = Arc::new(TestLink {
