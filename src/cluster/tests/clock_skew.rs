@@ -43,7 +43,7 @@ async fn assert_completes(node: &Node, task: TaskId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     let worker = Node::joined(&first, Role::Worker).await;
@@ -145,16 +145,11 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     until(&right, "a leader", |s| s.leader.is_some()).await;
 
     let node = fast.cluster.link().unwrap().node.unwrap();
-    if !leads(&fast) {
-        right
-            .cluster
-            .raft()
-            .unwrap()
-            .transfer_leader(node)
-            .await
-            .unwrap();
-    }
     poll("the one with the wrong clock leads", async || {
+        if leads(&right) {
+            // An election may interrupt the transfer.
+            let _ = right.cluster.raft().unwrap().transfer_leader(node).await;
+        }
         leads(&fast).then_some(())
     })
     .await;

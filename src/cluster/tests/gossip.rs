@@ -11,7 +11,7 @@ use crate::cluster::tasks::topics::{Payload, tasks_topic};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
     let master = Node::start().await;
-    let founded = master.cluster.init().await.unwrap();
+    let founded = master.cluster.init_with(STEADY).await.unwrap();
     assert_eq!(founded.leader, Some(master.net.local_peer()));
     assert!(matches!(
         master.cluster.init().await,

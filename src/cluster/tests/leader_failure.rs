@@ -241,7 +241,7 @@ async fn commands_wait_while_the_leader_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
 

@@ -69,7 +69,7 @@ fn member<'a>(status: &'a ClusterStatus, node: &Node) -> Option<&'a MemberStatus
 }
 
 async fn three_masters() -> [Node; 3] {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
@@ -164,7 +164,7 @@ async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_hands_over_first() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
 
@@ -191,7 +191,7 @@ async fn a_leader_that_stops_hands_over_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let error = first.cluster.leave(false).await.unwrap_err();
     assert!(
         error.kind() == Kind::Conflict && error.to_string().contains("only master"),
@@ -279,7 +279,7 @@ async fn members_are_drained_and_removed_by_a_master_and_told_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_member_switches_its_role() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Worker).await;
     let third = Node::joined(&first, Role::Worker).await;
 

@@ -51,6 +51,13 @@ use crate::store::{Repo, StoreOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Raft timers with which a leader outlasts the stalls of a busy machine.
+const STEADY: Timing = Timing {
+    election_min_ms: 5_000,
+    election_max_ms: 6_000,
+    ..Timing::LAN
+};
+
 /// A [`DataPlane`] that counts attempts, which end while `gate` is open. The result of kind `echo`
 /// is its input.
 struct CountingDataPlane {
@@ -277,8 +284,13 @@ impl Node {
     /// Starts the first master of a new cluster. It waits for the feature level, which a joining
     /// master would hold back.
     async fn founder() -> Node {
+        Node::founder_with(Timing::LAN).await
+    }
+
+    /// As [`Node::founder`], with these Raft timers.
+    async fn founder_with(timing: Timing) -> Node {
         let node = Node::start().await;
-        node.cluster.init().await.unwrap();
+        node.cluster.init_with(timing).await.unwrap();
 
         let raft = node.cluster.raft().unwrap();
         poll("the feature level rises", async || {
@@ -508,7 +520,7 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_masters_vote_and_a_restarted_one_is_found_at_its_new_address() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&second, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3).await;

@@ -5,7 +5,7 @@ use crate::cluster::state::settings::VoteResult;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_are_changed_voted_on_and_rolled_back() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     // The only master is a majority.
     assert_eq!(
         first
