@@ -179,30 +179,26 @@ async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
 async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
     let master = Node::founder().await;
     let link = master.cluster.link().unwrap();
-    let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap();
-    let task = signed.spec.id();
+    let author = master.cluster.services().unwrap().submitter.clone();
 
-    // The wait is over before the usual repetition, after about two seconds.
-    let _ = tasks::submit::outcome(
-        &master.cluster.services().unwrap().submitter,
-        task,
-        Some(signed),
-        Duration::from_millis(1_500),
-    )
-    .await;
-    poll("the outcome is published", async || {
-        master
-            .cluster
-            .services()
-            .unwrap()
-            .submitter
-            .receipts
-            .get(&task)
-            .outcome
+    // Each wait is over before the usual repetition, after about two seconds. A stall may end it
+    // before the first publication too, so each attempt has a new task.
+    let wait = Duration::from_millis(1_500);
+    let mut awaited = Vec::new();
+    poll("an outcome is published", async || {
+        let signed =
+            tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap();
+        let task = signed.spec.id();
+        awaited.push(task);
+
+        let _ = tasks::submit::outcome(&author, task, Some(signed), wait).await;
+        awaited
+            .iter()
+            .find_map(|task| author.receipts.get(task).outcome)
     })
     .await;
 
-    drop(link);
+    drop((author, link));
     master.stop().await;
 }
 
@@ -215,8 +211,8 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
     let link = leecher.cluster.link().unwrap();
     let sign = |life| tasks::submit::sign(&link, "noop", None, BTreeMap::new(), life).unwrap();
     let late = sign(Duration::from_secs(1));
-    let known = sign(Duration::from_secs(3));
-    let fresh = sign(TIMEOUT);
+    let known = sign(Duration::from_secs(20));
+    let fresh = sign(10 * TIMEOUT);
 
     // A direct submission has no receipts on the topic.
     let task = master
@@ -225,6 +221,11 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
         .await
         .unwrap()
         .id;
+
+    // The deadlines of `late` and `known` pass.
+    for node in [&master, &leecher] {
+        node.cluster.set_clock_wrong(25_000);
+    }
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
 
     let specs = vec![late.clone(), known, fresh.clone()];

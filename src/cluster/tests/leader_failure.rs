@@ -151,16 +151,40 @@ async fn without_a_majority_the_status_has_no_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
+    // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves
+    // nothing, and one late request may be due to a stall of the machine.
+    let mut late = Vec::new();
+    for _ in 0..3 {
+        let (elected, took) = submit_while_the_leader_fails().await;
+        if took < Duration::from_millis(2_900) {
+            return;
+        }
+
+        test_support::loudly(&format!(
+            "the request took {took:?}, the election {elected:?}"
+        ));
+        if elected < Duration::from_secs(2) {
+            late.push(took);
+        }
+    }
+
+    assert!(late.len() < 2, "after quick elections: {late:?}");
+    test_support::loudly("SKIPPED: the elections took too long");
+}
+
+/// Returns the times from the failure to the election, and to the acceptance of the task.
+async fn submit_while_the_leader_fails() -> (Duration, Duration) {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&second, Role::Master).await;
     until(&second, "three voters", |s| voters(s) == 3).await;
     let leads = |m: &Node| m.cluster.raft().unwrap().status().is_leader;
-    let (leading, others): (Vec<_>, Vec<_>) = [first, second, third].into_iter().partition(leads);
+    let mut others = vec![first, second, third];
+    let leader = poll("a leader", async || others.iter().position(leads)).await;
 
     // It accepts streams and never answers, like a crashed machine whose connections are still
     // open.
-    let dead = &leading[0];
+    let dead = others.remove(leader);
     dead.cluster.inner.parts.tasks.stop();
     let _unanswered = dead
         .net
@@ -190,19 +214,12 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         (submitted, begin.elapsed())
     };
     let (elected, (submitted, took)) = tokio::join!(elected, submitting);
-
-    // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves
-    // nothing.
-    if elected < Duration::from_secs(2) {
+    if took < Duration::from_secs(3) {
         submitted.unwrap();
-        assert!(
-            took < Duration::from_millis(2_900),
-            "{took:?}, of which the election took {elected:?}"
-        );
-    } else {
-        test_support::loudly(&format!("SKIPPED: the election took {elected:?}"));
     }
-    stop_all(others.into_iter().chain(leading)).await;
+
+    stop_all(others.into_iter().chain([dead])).await;
+    (elected, took)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

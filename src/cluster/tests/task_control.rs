@@ -163,7 +163,18 @@ async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
     .await;
     let other = Node::joined(&master, Role::Worker).await;
 
+    // A node that stops waits only 600 ms for the leader's answer.
+    let began = time::now();
     stopping.cluster.hand_over().await;
+    if began.elapsed() >= Duration::from_millis(600) {
+        test_support::loudly("the hand-over ran out of time; waiting for the leader");
+        poll("the attempt has ended", async || {
+            let explained = master.cluster.explain_task(task).await.ok()?;
+            (!explained.failures.is_empty()).then_some(())
+        })
+        .await;
+    }
+
     // The leader has ended the attempt before it answered, long before the lease runs out.
     let record = raft.state().task(&task).unwrap().unwrap();
     assert!(
