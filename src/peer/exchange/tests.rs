@@ -214,11 +214,16 @@ async fn a_missing_block_times_out_with_a_reason_and_arrives_once_stored() {
     let late = blocks(1, 5000);
     let cid = *late[0].cid();
 
-    let error = b
-        .exchange
-        .fetch(&cid, Duration::from_millis(400))
-        .await
-        .unwrap_err();
+    // On a busy machine the time may be over before the peer is asked.
+    let error = soon("a fetch that asks the peer", async {
+        loop {
+            let fetched = b.exchange.fetch(&cid, Duration::from_millis(400)).await;
+            if !matches!(fetched, Err(ExchangeError::NotFound { asked: 0, .. })) {
+                break fetched.unwrap_err();
+            }
+        }
+    })
+    .await;
     assert!(
         matches!(
             error,

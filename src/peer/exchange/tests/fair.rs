@@ -91,14 +91,36 @@ async fn a_block_stored_under_another_cid_is_delivered() {
 /// A link of 400 kB/s: the message arrives in pieces. Another, faster peer has the block too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_block_with_slow_progress_is_not_requested_from_others() {
+    soon("a transfer without a stall", async {
+        while !check_slow_transfer().await {
+            test_support::loudly("the machine stalled during the transfer; trying again");
+        }
+    })
+    .await;
+}
+
+/// Returns false if the sender paused for so long that the node was right to ask another peer.
+async fn check_slow_transfer() -> bool {
+    // The node waits at least a second for the next 64 KiB, which take up to three pieces.
+    const STALL: Duration = Duration::from_millis(900);
+
     let node = Node::new().await;
     let other = Node::new().await;
     let mut slow = Raw::new(PROTOCOLS).await;
     let block = blocks(1, 1_200_000).remove(0);
+    other.hold(std::slice::from_ref(&block)).await;
     meet(&node.net, &slow.net).await;
     let session = node.exchange.session(block.cid());
     session.add_provider(slow.net.local_peer());
 
+    let begun = tokio::sync::Notify::new();
+    let offering = async {
+        begun.notified().await;
+        meet(&node.net, &other.net).await;
+        session.add_provider(other.net.local_peer());
+    };
+
+    let mut sent_at = Vec::new();
     let serving = async {
         let (from, _) = slow.next_wants().await;
         let message = reply(std::slice::from_ref(&block), &[], Version::V1_2).concat();
@@ -108,23 +130,30 @@ async fn a_block_with_slow_progress_is_not_requested_from_others() {
         )
         .await
         .unwrap();
-        for (n, piece) in message.chunks(40_000).enumerate() {
+        for piece in message.chunks(40_000) {
             stream.write_all(piece).await.unwrap();
             stream.flush().await.unwrap();
-            if n == 0 {
-                other.hold(std::slice::from_ref(&block)).await;
-                meet(&node.net, &other.net).await;
-                session.add_provider(other.net.local_peer());
-            }
+            begun.notify_one();
+            sent_at.push(crate::base::time::now());
+
             // Simulates the slow link.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         stream.close().await.unwrap();
     };
-    let (got, ()) = tokio::join!(soon("the block", session.get(block.cid())), serving);
+    let (got, (), ()) = tokio::join!(
+        soon("the block", session.get(block.cid())),
+        serving,
+        offering
+    );
 
     assert_eq!(got.unwrap(), block.data());
     let stat = node.exchange.stat();
+    let has_stalled = sent_at.windows(4).any(|at| at[3] - at[0] >= STALL);
+    if has_stalled && stat.hedges > 0 {
+        return false;
+    }
+
     assert_eq!(
         (
             stat.hedges,
@@ -134,4 +163,5 @@ async fn a_block_with_slow_progress_is_not_requested_from_others() {
         (0, 0, 0),
         "{stat:?}"
     );
+    true
 }
