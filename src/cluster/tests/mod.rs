@@ -382,7 +382,7 @@ impl Node {
 
     /// Stops the node, and returns its folder for a restart.
     pub(super) async fn stop(self) -> Arc<tempfile::TempDir> {
-        assert!(self.tasks.shutdown(Duration::from_secs(20)).await);
+        assert!(self.tasks.shutdown(TIMEOUT).await);
         self.repo.close().await;
         self._dir.clone()
     }

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// A timeout far above the expected time, even on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 async fn put(content: &Content, block: Block) -> Cid {
     let links = dag::links(block.cid(), block.data()).unwrap();

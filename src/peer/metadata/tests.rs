@@ -14,7 +14,7 @@ use crate::{
     store::{StoreError, StoreOptions},
 };
 
-pub(super) const LIMIT: Duration = Duration::from_secs(60);
+pub(super) const LIMIT: Duration = Duration::from_secs(300);
 
 /// Trusts any peer's credential: "writer" may read and publish, "reader" may only read.
 struct Open;

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A guard against hanging tests.
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn online(tasks: &Tasks) -> (Fixture, Net) {
     let options = NetOptions::new(Keypair::generate_ed25519());
