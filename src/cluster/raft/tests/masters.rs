@@ -39,7 +39,8 @@ impl Masters {
 
         masters.add(1).await;
         masters.raft(1).initialize(info(1)).await.unwrap();
-        masters.until(1, |s| s.is_leader).await;
+        // A learner is refused until the first membership is committed.
+        masters.until(1, |s| s.is_leader && s.applied > 0).await;
 
         for n in 2..=count {
             masters.add(n).await;
