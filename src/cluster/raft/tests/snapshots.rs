@@ -242,7 +242,7 @@ async fn a_slow_master_does_not_keep_the_log_beyond_its_limit() {
         .await
         .unwrap();
     leader.initialize(info(1)).await.unwrap();
-    until(&leader, |s| s.is_leader).await;
+    until(&leader, |s| s.is_leader && s.applied > 0).await;
 
     network.slow_down(peer(2));
     let slow = start(two.path(), 2, &network, policy, Timing::LAN, &tasks)
