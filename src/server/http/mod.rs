@@ -65,7 +65,7 @@ const BUFFER_BYTES: usize = 400 * 1024;
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(150);
 
 /// All routes of a node, behind the origin check. They require tokens if the node's
-/// [`Config::api`](crate::Config::api) is beyond loopback; otherwise serve them on loopback only.
+/// `Config::api` is beyond loopback; otherwise serve them on loopback only.
 pub fn router(node: Node) -> Router {
     let requires_token = !node.config().api.ip().is_loopback();
     embedded_router(node, requires_token)

@@ -19,7 +19,7 @@ const PUBLIC_ROUTERS: [&str; 2] = [
 ];
 
 /// Delegated routers, fallback gateways and deny lists, for
-/// [`NodeBuilder::retrieval`](crate::node::NodeBuilder::retrieval).
+/// `NodeBuilder::retrieval`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retrieval {
