@@ -430,11 +430,10 @@ fn two_daemons_exchange_content() {
 
 #[test]
 fn foreign_origins_and_hosts_are_rejected() {
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
+    let daemon = Daemon::shared();
     let id = "POST /api/v0/id";
-    assert_eq!(http(&daemon, id, &[], "").0, 200);
-    assert_eq!(http(&daemon, id, &[("Origin", "http://{host}")], "").0, 200);
+    assert_eq!(http(daemon, id, &[], "").0, 200);
+    assert_eq!(http(daemon, id, &[("Origin", "http://{host}")], "").0, 200);
 
     for headers in [
         &[("Origin", "https://evil.example")][..],
@@ -450,13 +449,13 @@ fn foreign_origins_and_hosts_are_rejected() {
             "GET /api/v1/cluster/status",
             "POST /api/v0/add",
         ] {
-            let (status, _, body) = http(&daemon, path, headers, "");
+            let (status, _, body) = http(daemon, path, headers, "");
             assert_eq!(status, 403, "{path} {headers:?}: {body}");
         }
     }
 
-    assert_eq!(http(&daemon, "GET /api/v0/id", &[], "").0, 405);
-    assert_eq!(http(&daemon, "POST /api/v0/nothing", &[], "").0, 404);
+    assert_eq!(http(daemon, "GET /api/v0/id", &[], "").0, 405);
+    assert_eq!(http(daemon, "POST /api/v0/nothing", &[], "").0, 404);
 }
 
 #[test]
@@ -731,6 +730,7 @@ fn run_on_full_disk(repo: &Path, kib: u32, args: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_full_disk_loses_nothing_acknowledged() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
@@ -873,7 +873,7 @@ fn get_never_writes_outside_its_output() {
     use ipfs_kit::dag::{pb::PbLink, pb::PbNode, unixfs, unixfs::UnixFs};
 
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("hostile"));
+    let daemon = Daemon::shared();
 
     let put = |kind: unixfs::DataType, data: Option<&[u8]>, links: &[(&str, &str)]| {
         let mut node = UnixFs::new(kind);
@@ -889,7 +889,7 @@ fn get_never_writes_outside_its_output() {
             data: Some(node.encode().into()),
         };
         let (status, _, body) = http(
-            &daemon,
+            daemon,
             "POST /api/v0/block/put?cid-codec=dag-pb",
             &[FORM],
             form("", &node.encode()),

@@ -69,6 +69,7 @@ fn pins_of_one_block_do_not_arrive_in_a_burst() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn large_files_behind_small_ones_do_not_arrive_in_a_burst() {
     let folder = tempfile::tempdir().unwrap();
     for pin in ["a", "b"].map(|name| folder.path().join(name)) {

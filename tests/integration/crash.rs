@@ -481,6 +481,7 @@ fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
@@ -546,6 +547,7 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_master_with_a_damaged_log_refuses_to_start() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");

@@ -278,6 +278,7 @@ fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_cluster() {
     let cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];

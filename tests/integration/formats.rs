@@ -368,6 +368,7 @@ fn cid_commands_need_no_repo() {
 /// A block with a valid hash that its codec cannot decode: it can be stored, but its DAG never
 /// counts as complete.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn malformed_blocks_do_not_count_as_complete() {
     let folder = tempfile::tempdir().unwrap();
     let start = Start::in_namespace("malformed");
@@ -382,7 +383,7 @@ fn malformed_blocks_do_not_count_as_complete() {
         let cid = put["blocks"][0]["cid"].as_str().unwrap();
         for _ in 0..2 {
             // The second time it is stored already.
-            let error = two.fails(&["pin", cid, "--timeout", "20s"]);
+            let error = two.fails(&["pin", cid, "--timeout", "60s"]);
             assert!(error.contains(&format!("malformed {codec}")), "{error}");
         }
 

@@ -165,6 +165,7 @@ fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_worker_with_a_new_key_is_no_member_and_joins_again() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(folder.path(), "new-key");
@@ -203,6 +204,7 @@ fn logged_settings(
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_joiner_waits_for_its_token_file_and_its_master() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(folder.path(), "late");
@@ -275,6 +277,7 @@ fn a_joiner_waits_for_its_token_file_and_its_master() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_running_member_finds_a_restored_master_at_its_join_address() {
     let folder = tempfile::tempdir().unwrap();
     let lost = founder(folder.path(), "restored");
@@ -344,6 +347,7 @@ fn a_master_without_a_majority_lists_only_those_as_alive_that_it_reaches() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn cloned_members_do_not_flood_the_logs() {
     let folder = tempfile::tempdir().unwrap();
     let start = |name: &str, join: Option<(&str, &str, &str)>| {

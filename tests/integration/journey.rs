@@ -415,6 +415,7 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_failed_join_reports_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let first = Daemon::found(
@@ -481,6 +482,7 @@ fn a_failed_join_reports_the_reason() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_cluster_recovers_when_all_masters_are_killed() {
     let mut cluster = Cluster::start(3, 1);
     let done = cluster.leecher.json(&["task", "submit", "noop", "--wait"]);
@@ -562,6 +564,7 @@ fn a_cluster_recovers_when_all_masters_are_killed() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
     let folder = tempfile::tempdir().unwrap();
     let start = Start::in_namespace("roots");

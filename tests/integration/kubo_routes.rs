@@ -92,9 +92,9 @@ fn a_setup_script_for_kubo_changes_our_settings() {
 
 #[test]
 fn a_timeout_has_the_words_of_go() {
-    let (_repo, daemon) = start();
+    let daemon = Daemon::shared();
     for route in ["cat", "ls", "block/stat", "dag/get", "pin/add"] {
-        let error = call(&daemon, &format!("{route}?arg={ABSENT}&timeout=100ms"));
+        let error = call(daemon, &format!("{route}?arg={ABSENT}&timeout=100ms"));
         assert!(
             error["Message"]
                 .as_str()
@@ -105,7 +105,7 @@ fn a_timeout_has_the_words_of_go() {
     }
 
     let (_, _, lines) = http(
-        &daemon,
+        daemon,
         &format!("POST /api/v0/refs?arg={ABSENT}&timeout=100ms"),
         &[],
         "",
@@ -115,9 +115,9 @@ fn a_timeout_has_the_words_of_go() {
 
 #[test]
 fn a_missing_pin_has_kubos_message_and_our_command_names_it() {
-    let (_repo, daemon) = start();
+    let daemon = Daemon::shared();
     assert_eq!(
-        call(&daemon, &format!("pin/rm?arg={ABSENT}"))["Message"],
+        call(daemon, &format!("pin/rm?arg={ABSENT}"))["Message"],
         "not pinned or pinned indirectly"
     );
     assert!(daemon.fails(&["pin", "rm", ABSENT]).contains(ABSENT));

@@ -273,6 +273,7 @@ async fn check_jobs(jobs: Jobs, input: Cid, gate: Arc<Semaphore>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_node_and_a_client_control_detached_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Semaphore::new(0));

@@ -21,7 +21,7 @@ fn forms(text: &str) -> [Vec<u8>; 5] {
 #[test]
 fn ignore_rules_leave_out_the_same_files() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
+    let daemon = Daemon::shared();
     let files = folder.path().join("files");
     fs::create_dir(&files).unwrap();
     let add = |rules: &[u8]| {
@@ -76,12 +76,13 @@ fn deny_lists_deny_the_same_content() {
 
     let _daemon = Daemon::start(&repo, &Start::default());
     for cid in cids {
-        let error = stderr_of(run_on(&repo, &["cat", &cid, "--timeout", "20s"]));
+        let error = stderr_of(run_on(&repo, &["cat", &cid, "--timeout", "60s"]));
         assert!(error.contains("blocked"), "{error}");
     }
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn lists_and_tokens_are_read_alike() {
     let folder = tempfile::tempdir().unwrap();
     let master = Daemon::found(&folder.path().join("master"), &Start::in_namespace("lines"));

@@ -25,6 +25,7 @@ fn notes(daemon: &Daemon, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_fetch_without_peers_says_so_and_goes_on_waiting() {
     let folder = tempfile::tempdir().unwrap();
     let [alone, source] =
@@ -68,6 +69,7 @@ fn a_fetch_without_peers_says_so_and_goes_on_waiting() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_lone_founder_is_healthy_with_one_copy_unless_more_are_asked_for() {
     let folder = tempfile::tempdir().unwrap();
     let master = Daemon::found(folder.path(), &Start::default());
@@ -149,6 +151,7 @@ fn leechers_are_listed_until_they_are_removed() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_former_master_gets_a_warning_and_a_removed_one_loses_its_tokens() {
     let folder = tempfile::tempdir().unwrap();
     let first = Daemon::found(&folder.path().join("first"), &Start::default());

@@ -238,6 +238,7 @@ fn ends_before_kill(repo: &Path, args: &[&str], after: Duration) -> bool {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path(), 24);

@@ -205,6 +205,7 @@ fn a_restored_repo_never_turns_a_name_back() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_record_is_renewed_as_long_as_its_key_exists() {
     let folder = TempDir::new().unwrap();
     let node = start(&folder, "repo");

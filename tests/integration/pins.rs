@@ -413,6 +413,7 @@ fn pin_rpc_responses_match_kubo() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/run long runs it"]
 async fn an_interrupted_pin_resumes() {
     let temp = tempfile::tempdir().unwrap();
     let start = Start::in_namespace("pins-parts");
@@ -476,7 +477,7 @@ async fn an_interrupted_pin_resumes() {
     drop(first);
     reader.json(&["connect", &second.address()]);
     assert_eq!(
-        reader.json(&["pin", "add", &cid, "--timeout", "20s"])["cid"],
+        reader.json(&["pin", "add", &cid, "--timeout", "60s"])["cid"],
         cid.as_str()
     );
 

@@ -171,6 +171,7 @@ fn events_continue_after_one_that_ended_the_plugin() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_late_plugin_is_killed_with_its_children() {
     with_rising_limit(2, |seconds| {
         let folder = tempfile::tempdir().unwrap();

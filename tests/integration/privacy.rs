@@ -94,6 +94,7 @@ fn a_running_cluster_closes_and_opens_again() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_former_member_stays_closed_until_its_own_setting_opens_it() {
     let cluster = Cluster::start(1, 0);
     let outsider = start(&cluster.leecher.repo.with_file_name("outsider"), None);
@@ -148,6 +149,7 @@ fn a_cluster_that_was_founded_privately_is_restored_privately() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_private_node_in_a_public_cluster_withholds_its_content_and_opens_an_alert() {
     let folder = tempfile::tempdir().unwrap();
     let master = start(&folder.path().join("master"), None);

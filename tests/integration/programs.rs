@@ -440,6 +440,7 @@ fn a_program_that_signals_its_process_group_completes() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_killed_supervisor_leaves_no_process_of_its_attempt() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
@@ -613,6 +614,7 @@ fn a_program_ends_at_its_time_limit() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_killed_daemon_leaves_no_process_and_no_files_of_an_attempt() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
@@ -676,6 +678,7 @@ fn a_program_sees_the_end_of_a_process_that_it_has_detached() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let leader = Daemon::found(folders[0].path(), &Start::default());
@@ -833,6 +836,7 @@ fn a_result_has_no_links_into_the_folder_of_its_attempt() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn memory_that_processes_share_counts_once() {
     let (_folder, daemon) = founded();
     assert_eq!(

@@ -298,6 +298,7 @@ fn waiting_commands_report_missing_peers_at_once() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn waiting_commands_report_the_queried_peers() {
     let sandbox = Sandbox::new();
     let daemon = start(&sandbox, "repo");

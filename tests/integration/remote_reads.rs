@@ -5,6 +5,7 @@ use std::fs;
 use crate::common::{Daemon, Start, binary, text_at, until};
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn later_arguments_are_fetched_while_the_first_is_awaited() {
     let folder = tempfile::tempdir().unwrap();
     let [provider, reader] = ["provider", "reader"]

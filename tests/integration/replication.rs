@@ -120,6 +120,7 @@ fn a_copy_that_loses_blocks_is_made_complete_again() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn two_daemons_on_copies_of_one_repo_open_an_alert() {
     let mut cluster = Cluster::start(1, 1);
     let repo = cluster.workers.remove(0).stop();
@@ -148,6 +149,7 @@ fn two_daemons_on_copies_of_one_repo_open_an_alert() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
     let cluster = Cluster::start(1, 0);
     let master = &cluster.masters[0];
@@ -269,6 +271,7 @@ fn the_status_of_several_pins_is_asked_at_once() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
     let cluster = Cluster::start(1, 0);
     let master = &cluster.masters[0];
@@ -288,6 +291,7 @@ fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     let cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];
@@ -488,6 +492,7 @@ fn roots(at: &Daemon, options: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn masters_hold_the_copies_for_which_workers_are_too_few() {
     let mut cluster = Cluster::start(3, 0);
     let master = &cluster.masters[0];
@@ -526,6 +531,7 @@ fn masters_hold_the_copies_for_which_workers_are_too_few() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
     let cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];
@@ -643,6 +649,7 @@ fn settings_of_pins_take_durations_and_sizes() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn unpinning_a_copy_names_the_command_for_cluster_pins() {
     let cluster = Cluster::start(1, 0);
     let master = &cluster.masters[0];

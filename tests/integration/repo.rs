@@ -443,6 +443,7 @@ fn a_journal_modified_under_a_daemon_is_reported() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed() {
     let temp = tempfile::tempdir().unwrap();
     let start = Start::in_namespace("tree-damage");

@@ -45,8 +45,8 @@ fn fill(daemon: &Daemon, folder: &Path) -> (String, String) {
 #[test]
 fn error_responses_match_kubo() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
-    let (file, dir) = fill(&daemon, folder.path());
+    let daemon = Daemon::shared();
+    let (file, dir) = fill(daemon, folder.path());
 
     let mut asked = 0;
     for line in ERRORS
@@ -64,7 +64,7 @@ fn error_responses_match_kubo() {
             .replace("{absent}", ABSENT);
 
         let (got, head, body) = http(
-            &daemon,
+            daemon,
             &format!("POST /api/v0/{}", escape(&request)),
             &[],
             "",
@@ -95,17 +95,16 @@ fn error_responses_match_kubo() {
     }
 
     assert!(asked > 80, "{asked} requests");
-    assert_eq!(http(&daemon, "POST /api/v0/nonsense", &[], "").0, 404);
-    assert_eq!(http(&daemon, "GET /api/v0/id", &[], "").0, 405);
+    assert_eq!(http(daemon, "POST /api/v0/nonsense", &[], "").0, 404);
+    assert_eq!(http(daemon, "GET /api/v0/id", &[], "").0, 405);
 }
 
 #[test]
 fn output_before_a_failure_is_delivered() {
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
+    let daemon = Daemon::shared();
     for number in 0..20 {
         let file = form("hello.txt", format!("hello {number}").as_bytes());
-        let (status, _, body) = http(&daemon, "POST /api/v0/add?to-files=/none/", &[FORM], file);
+        let (status, _, body) = http(daemon, "POST /api/v0/add?to-files=/none/", &[FORM], file);
         assert!(
             status == 200 && body.contains(r#""Name":"hello.txt""#),
             "{number}: {status} {body}"
@@ -138,10 +137,10 @@ fn to_files_does_not_change_a_name_that_is_not_utf8() {
 #[test]
 fn ls_works_with_and_without_streaming() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
-    let (file, dir) = fill(&daemon, folder.path());
+    let daemon = Daemon::shared();
+    let (file, dir) = fill(daemon, folder.path());
     let request = |query: &str| {
-        let (status, head, body) = http(&daemon, &format!("POST /api/v0/ls?{query}"), &[], "");
+        let (status, head, body) = http(daemon, &format!("POST /api/v0/ls?{query}"), &[], "");
         assert_eq!(status, 200, "{query}: {body}");
         (head, body)
     };
@@ -185,8 +184,8 @@ fn ls_works_with_and_without_streaming() {
 #[test]
 fn cat_concatenates_files_and_get_packs_archives() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
-    let (file, dir) = fill(&daemon, folder.path());
+    let daemon = Daemon::shared();
+    let (file, dir) = fill(daemon, folder.path());
     let below = format!("{dir}/inner/below");
     for (query, length, text) in [
         (
@@ -204,7 +203,7 @@ fn cat_concatenates_files_and_get_packs_archives() {
         (format!("arg={file}&o=2&l=3"), 3, "llo"),
         (format!("arg={file}&length=0"), 0, ""),
     ] {
-        let (status, head, body) = http(&daemon, &format!("POST /api/v0/cat?{query}"), &[], "");
+        let (status, head, body) = http(daemon, &format!("POST /api/v0/cat?{query}"), &[], "");
         assert!(
             status == 200 && head.contains(&format!("x-content-length: {length}")),
             "{query}: {head}"
@@ -214,7 +213,7 @@ fn cat_concatenates_files_and_get_packs_archives() {
 
     let get = |query: &str| {
         let (status, head, body) =
-            http_bytes(&daemon, &format!("POST /api/v0/get?{query}"), &[], "");
+            http_bytes(daemon, &format!("POST /api/v0/get?{query}"), &[], "");
         assert_eq!(status, 200, "{query}: {}", String::from_utf8_lossy(&body));
         (head, body)
     };
@@ -358,15 +357,14 @@ fn a_request_is_read_to_its_end_after_its_form() {
 
 #[test]
 fn a_missing_form_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
+    let daemon = Daemon::shared();
     for (query, what) in [
         ("add", "path"),
         ("block/put", "data"),
         ("dag/put", "object data"),
         ("dag/import", "path"),
     ] {
-        let (status, _, body) = http(&daemon, &format!("POST /api/v0/{query}"), &[], "");
+        let (status, _, body) = http(daemon, &format!("POST /api/v0/{query}"), &[], "");
         assert!(
             status == 400 && body.contains(&format!("'{what}'")),
             "{query}: {status}: {body}"
@@ -410,8 +408,7 @@ fn id_connects_to_the_peer() {
 
 #[test]
 fn an_upload_with_an_invalid_option_is_rejected() {
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
+    let daemon = Daemon::shared();
 
     for (query, expected) in [
         ("block/put?cid-codec=nonsense", 500),
@@ -424,7 +421,7 @@ fn an_upload_with_an_invalid_option_is_rejected() {
         ("files/write?arg=/none/below", 500),
     ] {
         let (status, _, body) = http(
-            &daemon,
+            daemon,
             &format!("POST /api/v0/{query}"),
             &[FORM],
             form("x", b"bytes"),
@@ -487,8 +484,7 @@ fn incomplete_http_1_0_responses_end_with_a_reset() {
 
 #[test]
 fn part_headers_are_parsed_in_all_notations() {
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
+    let daemon = Daemon::shared();
     let part = |disposition: &str, kind: &str, bytes: &str| {
         format!(
             "--xyz\r\nContent-Disposition: form-data; name=\"file\"; {disposition}\r\n\
@@ -510,7 +506,7 @@ fn part_headers_are_parsed_in_all_notations() {
         "--xyz--\r\n".into(),
     ];
 
-    let (status, _, body) = http(&daemon, "POST /api/v0/add", &[FORM], body.concat());
+    let (status, _, body) = http(daemon, "POST /api/v0/add", &[FORM], body.concat());
     let lines: Vec<Value> = body
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())

@@ -249,6 +249,7 @@ fn a_task_whose_holder_has_answered_waits_for_no_silent_worker() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn prefetched_tasks_do_not_starve_an_earlier_one_of_another_kind() {
     // It waits for any worker, or for a holder.
     for has_input in [false, true] {

@@ -595,6 +595,7 @@ fn ls_streams_entries() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn all_output_formats_agree() {
     let sandbox = Sandbox::new();
     let a = sandbox.added("a", "first");

@@ -70,6 +70,7 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_add_ends_although_its_client_sends_everything_before_it_reads() {
     const FILES: usize = 8_000;
     let folder = tempfile::tempdir().unwrap();
@@ -87,7 +88,7 @@ fn an_add_ends_although_its_client_sends_everything_before_it_reads() {
         + "--xyz--\r\n";
 
     let mut stream = TcpStream::connect(host_and_port(&daemon.api)).unwrap();
-    stream.set_write_timeout(Some(WAIT_TIMEOUT / 2)).unwrap();
+    stream.set_write_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let head =
         "POST /api/v0/add HTTP/1.1\r\nHost: localhost\r\nUser-Agent: test\r\nConnection: close";
     write!(

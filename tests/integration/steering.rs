@@ -149,7 +149,7 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
 
 #[test]
 fn a_guarded_setting_is_proposed_as_its_error_says_and_an_impossible_value_is_refused() {
-    let cluster = Cluster::start(3, 0);
+    let cluster = Cluster::start_with_stable_leader(3, 0);
     let master = &cluster.masters[0];
     let error = master.fails(&["cluster", "config", "set", "swarm.idle_timeout", "30s"]);
     let advised: Vec<&str> = error

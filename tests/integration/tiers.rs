@@ -73,6 +73,7 @@ fn add_tier(daemon: &Daemon, server: &Server) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
@@ -217,6 +218,7 @@ fn the_settings_of_the_python_package_take_effect() {
 
 /// Files that share blocks, on a disk that holds a few of them.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn pins_survive_any_order_of_moves_collections_and_kills() {
     let folder = tempfile::tempdir().unwrap();
     let server = Server::start();
@@ -410,6 +412,7 @@ fn packs(server: &Server) -> Vec<String> {
 
 /// Files that share blocks, in packs that are deleted or changed.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_check_names_exactly_the_unreadable_pins_and_adding_them_repairs() {
     let folder = tempfile::tempdir().unwrap();
     let server = Server::start();

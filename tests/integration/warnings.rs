@@ -122,6 +122,7 @@ fn fast_provide_over_http_is_logged() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn doctor_reports_a_missing_copy_and_a_missing_leader() {
     let (folder, master) = start();
     master.ok(&["cluster", "init"]);
@@ -147,7 +148,8 @@ fn doctor_reports_a_missing_copy_and_a_missing_leader() {
 
 #[test]
 fn ignored_connection_options_warn() {
-    let (folder, daemon) = start();
+    let folder = TempDir::new().unwrap();
+    let daemon = Daemon::shared();
     let id_at = |path: &str| {
         let url = format!("http://127.0.0.1:{}{path}", daemon.api_port());
         binary().args(["--api-url", &url, "id"]).output().unwrap()

@@ -16,6 +16,7 @@ fn last_line(daemon: &Daemon) -> String {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_flood_displaces_only_the_lines_of_its_own_token() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[]);

@@ -115,6 +115,7 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");

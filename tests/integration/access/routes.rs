@@ -53,6 +53,7 @@ fn operations(daemon: &Daemon, token: &str) -> Vec<(String, Vec<String>)> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn every_route_admits_its_scopes_and_no_other_caller() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED, ("IPFS_KIT_API_MAX_BODY", "200")]);

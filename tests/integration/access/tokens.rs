@@ -70,6 +70,7 @@ fn tokens_and_revocations_survive_a_kill() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn revocation_and_expiry_end_open_requests() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED]);

@@ -168,6 +168,7 @@ fn a_task_needs_the_scope_of_the_direct_call() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_job_needs_the_scopes_of_all_its_stages() {
     let folder = tempfile::tempdir().unwrap();
     let (master, cid) = cluster(folder.path());
@@ -221,6 +222,7 @@ fn a_job_needs_the_scopes_of_all_its_stages() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn retrying_a_job_that_pushes_needs_the_scope_write() {
     let folder = tempfile::tempdir().unwrap();
     let (master, cid) = cluster(folder.path());
@@ -253,6 +255,7 @@ fn a_job_pins_its_results_only_with_the_scope_write() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_leecher_cannot_pin_by_a_task() {
     let folder = tempfile::tempdir().unwrap();
     let (master, cid) = cluster(folder.path());

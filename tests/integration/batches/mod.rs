@@ -152,6 +152,7 @@ fn every_task_of_a_batch_has_a_receipt_that_verifies_alone() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn tasks_are_refused_one_by_one_and_a_quota_ends_inside_a_batch() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];
@@ -199,6 +200,7 @@ fn tasks_are_refused_one_by_one_and_a_quota_ends_inside_a_batch() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn concurrent_submissions_share_calls_and_do_not_wait_for_each_other() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];
@@ -277,6 +279,7 @@ fn the_command_fails_unless_every_task_succeeds() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];
@@ -319,6 +322,7 @@ fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout()
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn accepted_tasks_keep_their_specs_through_a_crash() {
     let mut cluster = cluster(1);
     let mut tasks = submit(

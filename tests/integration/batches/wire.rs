@@ -373,6 +373,7 @@ async fn calls(author: &Author) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn masters_take_a_clients_batches_once_and_no_forged_or_forbidden_task() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];

@@ -69,6 +69,16 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the cluster; returns when every master is a voter and every worker is alive.
     pub fn start(masters: usize, workers: usize) -> Cluster {
+        Self::start_with(masters, workers, &["cluster", "init"])
+    }
+
+    /// As [`Cluster::start`], for a test that expects no election: the masters wait for seconds
+    /// before they replace a leader that a busy machine has delayed.
+    pub fn start_with_stable_leader(masters: usize, workers: usize) -> Cluster {
+        Self::start_with(masters, workers, &["cluster", "init", "--timing", "wan"])
+    }
+
+    fn start_with(masters: usize, workers: usize, init: &[&str]) -> Cluster {
         let folder = tempfile::tempdir().unwrap();
         let unique = folder
             .path()
@@ -80,7 +90,8 @@ impl Cluster {
         let repo = |name: String| folder.path().join(name);
         let plain = Start::in_namespace(&namespace);
 
-        let first = Daemon::found(&repo("master-0".into()), &plain);
+        let first = Daemon::start(&repo("master-0".into()), &plain);
+        first.json(init);
         let address = first.address();
         let join = |name: String, token: &str, role: &str| {
             Daemon::start(

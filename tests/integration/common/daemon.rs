@@ -4,7 +4,7 @@ use std::{
     io::{BufRead, BufReader, Read},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
-    sync::mpsc,
+    sync::{LazyLock, mpsc},
     time::Duration,
 };
 
@@ -100,6 +100,40 @@ impl Daemon {
                 repo.display()
             ),
         }
+    }
+
+    /// The daemon that tests share, in any order and at the same time. It has the default settings,
+    /// no peers and no cluster.
+    ///
+    /// A test may add content, read it, and send requests that fail. One that changes anything
+    /// else, or checks totals or whole listings, starts its own daemon.
+    pub fn shared() -> &'static Daemon {
+        static SHARED: LazyLock<Daemon> = LazyLock::new(Daemon::start_until_exit);
+        &SHARED
+    }
+
+    /// Starts a daemon that ends with this process and then removes its folder, as those of the
+    /// demo do. Statics are never dropped.
+    fn start_until_exit() -> Daemon {
+        let (sender, started) = mpsc::sync_channel(1);
+        std::thread::spawn(move || {
+            // `--throw-away` removes only folders with the demo's prefix.
+            let folder = tempfile::TempDir::with_prefix("ipfs-kit-demo-tests-").unwrap();
+            let parent = std::process::id().to_string();
+            let start = Start {
+                extra: vec!["--throw-away", parent.as_str()],
+                ..Start::in_namespace("shared-daemon")
+            };
+            let daemon = Daemon::start(&folder.path().join("repo"), &start);
+            sender.send(daemon).expect("the caller is waiting");
+
+            // Linux signals the daemon as soon as the thread that started it ends.
+            loop {
+                std::thread::park();
+            }
+        });
+
+        started.recv().expect("the shared daemon starts")
     }
 
     /// Starts a daemon; returns its output when it ends before being ready.

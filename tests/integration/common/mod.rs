@@ -4,6 +4,8 @@
 //! Start with [`Daemon`] for one node, or [`Cluster`] for several. Wait with [`until`] or
 //! [`eventually`]. A check that races against a time limit of the product uses
 //! [`with_rising_limit`]. A test that cannot run on this machine says so with [`loudly`].
+//!
+//! Tests that cannot disturb each other use [`Daemon::shared`].
 
 mod cluster;
 mod command;

@@ -6,6 +6,7 @@ use super::*;
 use crate::common::WAIT_TIMEOUT;
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
     let site = Site::new(3);
     let worker = site.start(3, "worker");
@@ -39,6 +40,7 @@ fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn five_candidates_found_one_cluster_and_six_found_none() {
     let five = Site::new(5);
     one_cluster(&five.start_masters());

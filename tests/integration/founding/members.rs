@@ -89,6 +89,7 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_host_name_replaces_no_member() {
     let site = Site::new(1);
     let unnamed = |n| {

@@ -18,6 +18,7 @@ fn lists(status: &Value, peer: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_name_that_several_members_have_replaces_none_and_one_command_removes_them() {
     let site = Site::new(1);
     let master = site.start(0, "master");
@@ -40,6 +41,7 @@ fn a_name_that_several_members_have_replaces_none_and_one_command_removes_them()
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_drained_worker_that_starts_again_is_named() {
     let site = Site::new(1);
     let mut all = [site.start(0, "master"), site.start(1, "worker")];

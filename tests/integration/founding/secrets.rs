@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_master_with_a_wrong_secret_does_not_count_until_its_file_is_right() {
     let site = Site::new(3);
     let wrong = site.secret("other", &[]);
@@ -27,6 +28,7 @@ fn a_master_with_a_wrong_secret_does_not_count_until_its_file_is_right() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn bad_settings_and_lesser_secrets_end_the_daemon() {
     let site = Site::new(3);
     fs::write(site.path("typed"), "hunter2\n").unwrap();
@@ -67,6 +69,7 @@ fn bad_settings_and_lesser_secrets_end_the_daemon() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn secrets_are_rotated_without_a_restart_and_members_stay() {
     let site = Site::new(1);
     let mut all = vec![Process::spawn(

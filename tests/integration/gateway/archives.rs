@@ -193,6 +193,7 @@ fn hostile_dags_meet_limits() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_endless_response_holds_its_slot_until_its_time_is_up() {
     with_rising_limit(3, |seconds| {
         let mut dag = Dag::default();
@@ -218,6 +219,7 @@ fn an_endless_response_holds_its_slot_until_its_time_is_up() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_denied_path_cuts_off_an_archive_however_its_root_is_linked() {
     let gateway = Gateway::start("");
     let [site, other] =

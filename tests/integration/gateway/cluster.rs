@@ -23,6 +23,7 @@ fn join(master: &Gateway, role: &str) -> Gateway {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn one_gateway_serves_the_blocks_that_another_has_shown() {
     let master = founder();
     let [first, second] = ["leecher"; 2].map(|role| join(&master, role));
@@ -65,6 +66,7 @@ fn one_gateway_serves_the_blocks_that_another_has_shown() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_removed_member_stops_serving_the_pins() {
     let master = founder();
     let root = master.add(&[("a", "pinned")], &[]);

@@ -115,6 +115,7 @@ impl Dns {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_site_keeps_its_last_link_until_dns_says_otherwise() {
     let dns = Dns::start(Reply::Link(ONE));
     let gateway = dns.gateway("");

@@ -181,6 +181,7 @@ fn names_stay_text_in_pages_and_headers() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_pages_of_a_listing_have_every_entry_once() {
     let gateway = Gateway::start("");
     // The long names make it a sharded directory.

@@ -140,6 +140,7 @@ fn a_cluster_gateway_serves_its_pins_and_their_blocks_only() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn what_only_jobs_hold_is_not_served_as_a_cluster_pin() {
     let gateway = Gateway::start("serve: cluster");
     let input = gateway.add(&[("a", "of a job")], &[]);

@@ -106,6 +106,7 @@ fn a_link_opens_one_folder_until_it_expires() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_members_links_end_with_its_membership() {
     let (gateway, root) = private("");
     let repo = gateway.folder.path().join("member");

@@ -74,6 +74,7 @@ fn has_failing_source(client: &Gateway) -> bool {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_download_keeps_what_a_limited_gateway_has_admitted() {
     let origin = Gateway::start("");
     let data = counting(30_000);
@@ -109,6 +110,7 @@ fn a_download_keeps_what_a_limited_gateway_has_admitted() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_gateway_that_admits_nothing_counts_as_failing() {
     let origin = Gateway::start("");
     let client = Gateway::with_env(
@@ -121,6 +123,7 @@ fn a_gateway_that_admits_nothing_counts_as_failing() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_502_or_a_redirect_concerns_one_block() {
     let origin = Gateway::start("");
     let root = origin.add(&[("a", "present")], &[]);

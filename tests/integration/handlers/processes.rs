@@ -33,6 +33,7 @@ fn cancel_after_a_trap(tasks: &Value) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_program_gets_sigterm_and_then_sigkill() {
     cancel_after_a_trap(&plain(1)).unwrap();
 }

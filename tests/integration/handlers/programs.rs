@@ -27,6 +27,7 @@ fn assert_passes(site: &Site, function: &str) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn signals_and_pools_work_with_the_oldest_and_the_newest_landlock() {
     for landlock in ["1", "6"] {
         let Some(site) = site(landlock, &[]) else {

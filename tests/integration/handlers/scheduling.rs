@@ -6,6 +6,7 @@ use super::*;
 const WAITS: &str = "touch DIR/$IPFS_KIT_TASK; until [ -e DIR/end ]; do sleep 0.1; done";
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn inputs_that_crash_a_program_fail_soon_and_suspend_nothing() {
     let site = Site::master(
         &plain(4),
@@ -30,6 +31,7 @@ fn inputs_that_crash_a_program_fail_soon_and_suspend_nothing() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_suspension_is_an_alert_until_the_handler_is_repaired() {
     let site = Site::master(&json!({"handlers": ["a=DIR/absent"]}), "");
     let tasks = [(); 6].map(|()| site.submit(json!({"kind": "a"})));
@@ -80,6 +82,7 @@ fn a_handler_runs_no_more_tasks_than_it_has_slots() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_master_uses_all_its_slots_until_others_vote() {
     let site = Site::master(&plain(4), WAITS);
     let submit = || site.submit(json!({"kind": "script"}));
@@ -116,6 +119,7 @@ fn a_master_uses_all_its_slots_until_others_vote() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_small_input_moves_to_an_idle_worker_before_a_large_one() {
     let master = Site::master(&json!({"parallel": 1}), "");
     let [holder, idle] = [(); 2].map(|()| master.admit("worker", &plain(1), WAITS));

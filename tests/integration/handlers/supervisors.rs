@@ -53,6 +53,7 @@ fn column(lines: &[String], index: usize) -> HashSet<i32> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn our_binary_starts_once_for_a_chunk_and_an_idle_supervisor_ends() {
     if !has_sandbox() {
         return;
@@ -87,6 +88,7 @@ fn a_supervisor_that_is_killed_while_idle_costs_no_attempt() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn shared_memory_and_variables_belong_to_one_attempt() {
     if !has_sandbox() || !has_python() {
         return;

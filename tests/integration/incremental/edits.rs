@@ -111,6 +111,7 @@ fn check(rounds: usize) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn random_edits_give_the_cid_of_a_fresh_add() {
     check(16);
 }

@@ -105,6 +105,7 @@ fn assert_refused(what: &str, mut error_of_upload: impl FnMut() -> Option<String
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn commands_refuse_a_file_that_is_being_written() {
     let site = Site::new();
     let folder = site.folder.path().join("checkpoint");
@@ -185,6 +186,7 @@ fn folders() -> Vec<tempfile::TempDir> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_push_sees_writes_through_a_map_that_was_open_at_the_last_push() {
     let site = Site::new();
     let remote = Some(site.daemon.api.as_str());

@@ -152,6 +152,7 @@ fn a_result_cannot_link_into_the_cache() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_worker_takes_the_environment_of_its_python_and_compiles_it() {
     let Some((world, daemon)) = start("") else {
         return;

@@ -4,6 +4,7 @@ use super::world::{World, failed, failed_entries};
 use crate::common::text_at;
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn only_the_bad_entries_of_a_chunk_fail() {
     let world = World::new();
     let bad = ["007", "008", "250", "499"];
@@ -102,6 +103,7 @@ fn merged_and_missing_outputs_are_named_and_reduce_sees_all() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_program_gets_subfolders_whole_unless_it_asks_for_files() {
     let world = World::new();
     world.files("in/year=2026", 40);

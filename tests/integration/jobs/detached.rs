@@ -58,6 +58,7 @@ fn a_job_outlives_its_submitter_and_a_restart_of_everything() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
     let world = World::new();
     world.files("in", 102);
@@ -130,6 +131,7 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
     let world = World::new();
     world.files("in", 2);

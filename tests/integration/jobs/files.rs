@@ -4,6 +4,7 @@ use super::world::{World, failed};
 use crate::common::{binary, has_sandbox, text_at};
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_sent_program_runs_once_for_each_matching_file() {
     if !has_sandbox() {
         return;

@@ -9,6 +9,7 @@ use super::world::{World, failed};
 use crate::common::{Daemon, Start, text_at};
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn links_are_followed_or_named() {
     let world = World::new();
     world.write("in/a", "inner\n");
@@ -110,6 +111,7 @@ fn a_job_says_when_it_searches_only_a_part_of_a_remote_input() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn reuse_gives_each_task_the_same_entries() {
     let world = World::new();
     world.files("in", 210);
@@ -132,6 +134,7 @@ fn reuse_gives_each_task_the_same_entries() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn refresh_replaces_the_results_that_are_reused() {
     let world = World::new();
     world.files("in", 1);
@@ -166,6 +169,7 @@ fn refresh_replaces_the_results_that_are_reused() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn old_outputs_are_named_or_deleted() {
     let world = World::new();
     world.files("in/deep", 2);

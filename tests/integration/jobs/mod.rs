@@ -27,6 +27,7 @@ use std::{
 use crate::common::{Cluster, Daemon, Start, binary, eventually, http, text_at, until};
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_tasks_of_a_job_run_where_their_entries_are() {
     let cluster = Cluster::start(1, 2);
     let folder = tempfile::tempdir().unwrap();
@@ -98,6 +99,7 @@ fn a_job_on_one_machine_refuses_an_unknown_kind_before_its_first_task() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_job_says_what_its_tasks_wait_for() {
     let cluster = Cluster::start(1, 0);
     let folder = tempfile::tempdir().unwrap();
@@ -192,6 +194,7 @@ fn a_job_outlives_its_leader_and_a_worker() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
     let mut cluster = Cluster::start(1, 1);
     let folder = tempfile::tempdir().unwrap();
@@ -258,6 +261,7 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
 /// An announcement takes some forty requests in a large cluster, and a job's author knows where its
 /// results are.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_results_of_a_job_are_not_announced_but_can_be_read() {
     let cluster = Cluster::start(1, 1);
     let folder = tempfile::tempdir().unwrap();

@@ -82,6 +82,7 @@ fn a_result_replaces_no_other_file_without_a_backup() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn waiting_for_a_detached_job_deletes_only_earlier_results() {
     let world = World::new();
     let master = world.master();

@@ -44,6 +44,7 @@ fn failed_job(world: &World, master: &Daemon) -> String {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn garbage_is_collected_while_jobs_wait() {
     let world = World::new();
     world.write("in/a", "wait here\n");
@@ -79,6 +80,7 @@ fn garbage_is_collected_while_jobs_wait() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn jobs_survive_continuous_garbage_collection() {
     let world = World::new();
     world.files("in/one", 6);
@@ -157,6 +159,7 @@ fn a_checkpoint_outlasts_the_absence_of_its_holder() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_job_whose_checkpoint_is_lost_waits_until_it_is_retried_from_scratch() {
     let world = World::new();
     let master = world.master();

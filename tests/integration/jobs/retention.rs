@@ -20,6 +20,7 @@ fn refusal(daemon: &Daemon, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_job_and_its_holds_expire_together_and_not_while_it_runs() {
     let world = World::new();
     world.write("in/a", "wait here\n");
@@ -115,6 +116,7 @@ fn a_job_is_removed_by_its_submitter_or_a_master() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_blocks_of_a_removed_job_are_reclaimed() {
     let world = World::new();
     world.files("in", 2);
@@ -150,6 +152,7 @@ fn the_blocks_of_a_removed_job_are_reclaimed() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_leechers_quota_counts_real_bytes_of_inputs() {
     let world = World::new();
     world.write("large", "x".repeat(200_000));
@@ -184,6 +187,7 @@ fn a_leechers_quota_counts_real_bytes_of_inputs() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_tokens_quota_counts_results_and_outlasts_the_leader() {
     let world = World::new();
     world.write("in/a", "x".repeat(40_000));

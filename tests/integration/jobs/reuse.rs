@@ -4,6 +4,7 @@ use super::world::{PROGRAM, World};
 use crate::common::until;
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn changed_and_added_files_are_processed_with_few_others_also_for_another_member() {
     let world = World::new();
     world.files("in/deep", 199);
@@ -44,6 +45,7 @@ fn changed_and_added_files_are_processed_with_few_others_also_for_another_member
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn another_program_parameter_or_shared_entry_is_other_work() {
     for place in ["0", "8"] {
         let world = World::new();
@@ -80,6 +82,7 @@ fn another_program_parameter_or_shared_entry_is_other_work() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_interrupted_job_keeps_its_completed_work() {
     let world = World::new();
     world.files("in", 5);

@@ -184,6 +184,7 @@ fn check_trees(count: usize) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_job_over_a_random_tree_equals_a_local_loop() {
     check_trees(1);
 }

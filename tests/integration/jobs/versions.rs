@@ -119,6 +119,7 @@ fn a_job_reads_versions_and_pushes_its_result() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_detached_job_pushes_once_it_completes_with_the_version_that_it_was_given() {
     let world = World::new();
     world.write("in/a", "bad file\n");

@@ -156,6 +156,7 @@ fn a_block_with_an_overlong_link_is_refused() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn reading_a_dag_ends_when_the_client_leaves() {
     let daemon = Watched::start();
 

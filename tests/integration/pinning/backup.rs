@@ -149,6 +149,7 @@ fn a_lone_node_comes_back_from_its_export() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn damaged_state_is_reported_and_its_content_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);

@@ -28,6 +28,7 @@ fn buckets_of(status: &Value, member: &Daemon) -> Value {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn copies_in_one_bucket_are_named_and_leave_the_cluster_healthy() {
     let folder = tempfile::tempdir().unwrap();
     let servers = [Server::start(), Server::start()];

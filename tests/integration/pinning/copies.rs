@@ -72,6 +72,7 @@ fn losing_a_whole_zone_loses_no_pin() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_larger_worker_gets_more_copies() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);

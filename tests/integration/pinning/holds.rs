@@ -15,6 +15,7 @@ fn printed(daemon: &Daemon, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_second_name_with_an_expiry_leaves_the_first_pin() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
@@ -51,6 +52,7 @@ fn a_second_name_with_an_expiry_leaves_the_first_pin() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_root_has_the_copies_of_its_strongest_hold() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
@@ -93,6 +95,7 @@ fn a_root_has_the_copies_of_its_strongest_hold() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn removing_an_update_that_was_not_copied_gives_the_old_pin_back() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);

@@ -55,6 +55,7 @@ fn lost_copies_are_fetched_again() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_lost_copy_stops_counting_at_once_and_counts_when_its_blocks_are_back() {
     let folder = tempfile::tempdir().unwrap();
     let server = Server::start();

@@ -147,6 +147,7 @@ fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn removed_masters_can_be_switched_off_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let first = founder(&folder.path().join("first"), &[]);

@@ -206,6 +206,7 @@ fn lists_filter_count_and_page_as_specified() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let node = lone(&folder.path().join("node"), &[]);
@@ -230,6 +231,7 @@ fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn tokens_of_two_members_cannot_share_a_name() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);

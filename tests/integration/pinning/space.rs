@@ -99,6 +99,7 @@ fn released_copies_and_uploads_go_and_users_content_stays() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn uploads_make_way_for_further_uploads() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[SMALL]);
@@ -112,6 +113,7 @@ fn uploads_make_way_for_further_uploads() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_removed_pin_makes_way_for_the_next() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[SMALL]);
@@ -125,6 +127,7 @@ fn a_removed_pin_makes_way_for_the_next() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_pin_that_no_member_can_store_is_refused_unless_its_blocks_repeat() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[SMALL]);
@@ -145,6 +148,7 @@ fn a_pin_that_no_member_can_store_is_refused_unless_its_blocks_repeat() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_oversized_pin_fills_no_holder_and_its_wait_fails() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
@@ -224,6 +228,7 @@ fn a_quota_refuses_before_the_content_is_fetched() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_tenant_releases_only_what_its_requests_brought() {
     let folder = tempfile::tempdir().unwrap();
     let server = lone(&folder.path().join("server"), &[QUICK_RECLAIM]);
@@ -243,6 +248,7 @@ fn a_tenant_releases_only_what_its_requests_brought() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_upload_is_held_until_it_is_copied_or_unpinned() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
@@ -280,6 +286,7 @@ fn a_partial_copy_goes_after_a_crash_while_another_pin_is_unavailable() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_fetched_input_of_a_task_goes() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
@@ -372,6 +379,7 @@ fn cluster_gc_collects_on_all_members_and_names_those_that_it_cannot_reach() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_update_that_only_its_uploader_can_store_is_undone() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
@@ -387,6 +395,7 @@ fn an_update_that_only_its_uploader_can_store_is_undone() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_local_input_of_a_removed_job_goes() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);

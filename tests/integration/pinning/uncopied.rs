@@ -118,6 +118,7 @@ impl PinnedFiles {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn reclaiming_waits_for_a_folder_of_unpinned_files() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = PinnedFiles::start(folder.path(), &[QUICK_RECLAIM]);
@@ -143,6 +144,7 @@ fn reclaiming_waits_for_a_folder_of_unpinned_files() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn no_command_deletes_the_unpinned_files_of_a_folder() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = PinnedFiles::start(folder.path(), &[]);
@@ -181,6 +183,7 @@ fn no_command_deletes_the_unpinned_files_of_a_folder() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn nothing_is_deleted_while_the_links_of_a_pin_are_on_a_stopped_member() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);

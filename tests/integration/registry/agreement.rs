@@ -16,6 +16,7 @@ fn cluster_pins(member: &Daemon) -> usize {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_push_outlives_its_pusher_and_says_when_copies_are_lacking() {
     let folder = tempfile::tempdir().unwrap();
     let master = alone(folder.path(), "master");
@@ -57,6 +58,7 @@ fn a_push_outlives_its_pusher_and_says_when_copies_are_lacking() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn members_that_push_at_once_get_different_numbers() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(1, 2);
@@ -138,6 +140,7 @@ fn metadata_records_change_no_version() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn rm_frees_the_files_on_every_member_and_never_a_number() {
     let folder = tempfile::tempdir().unwrap();
     let master = alone(folder.path(), "master");
@@ -222,6 +225,7 @@ fn removes_versions(pusher: &Daemon, remover: &Daemon, name: &str, files: &str) 
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_read_without_the_leader_says_that_it_may_be_stale() {
     let folder = tempfile::tempdir().unwrap();
     let master = alone(folder.path(), "master");
@@ -276,6 +280,7 @@ fn an_upload_outlasts_a_collection_before_its_push() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn lone_nodes_bring_their_versions_into_a_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let master = alone(folder.path(), "master");

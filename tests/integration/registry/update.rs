@@ -285,6 +285,7 @@ fn shards_modes_times_and_names_that_are_not_utf8_are_updated() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn an_update_that_is_killed_at_any_step_continues_to_another_version() {
     if !Command::new("strace")
         .arg("true")
