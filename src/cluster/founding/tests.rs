@@ -235,6 +235,7 @@ fn any_master_may_be_killed_or_wiped_at_any_step() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn kills_and_partitions_never_make_two_clusters() {
     for (size, listed, expect) in [
         (3, 3, 3),

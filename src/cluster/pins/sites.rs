@@ -243,6 +243,7 @@ mod tests {
         })]
 
         #[test]
+        #[ignore = "slow; .ci/run long runs it"]
         fn copies_reach_as_many_zones_as_they_can_and_no_step_loses_one(
             sites in prop::collection::vec((0u8..4, 1u64..9), 2..10),
             masters in 0u64..3, group in any::<u8>(),

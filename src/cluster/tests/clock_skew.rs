@@ -92,6 +92,7 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_cluster_restarted_after_days_uses_the_current_time() {
     for masters in [1, 2] {
         // Founded three days ago.
@@ -132,6 +133,7 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;

@@ -9,6 +9,7 @@ use crate::cluster::tasks::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
     let first = Node::start().await;
     // Long timers prevent another election on a busy machine.

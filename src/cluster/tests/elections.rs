@@ -189,6 +189,7 @@ async fn an_election_changes_the_master_that_is_called_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
@@ -227,6 +228,7 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() {
     let masters = masters().await;
     let [first, second, third] = &masters;
@@ -306,6 +308,7 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
@@ -324,6 +327,7 @@ async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_is_overdue() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
@@ -345,6 +349,7 @@ async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
@@ -385,6 +390,7 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_worker_leaves_its_session_with_the_former_leader() {
     let masters = masters().await;
     let [first, second, _] = &masters;
@@ -425,6 +431,7 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
 /// A follower that is cut off still names the former leader, which is down, or is cut off too and
 /// acknowledges nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
     let masters = masters().await;
     let mut sessions = [0, 1, 2].map(|n| {

@@ -150,6 +150,7 @@ async fn without_a_majority_the_status_has_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
     // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves
     // nothing, and one late request may be due to a stall of the machine.

@@ -60,6 +60,7 @@ async fn a_running_leecher_becomes_a_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_removed_leecher_is_told_so_and_can_join_again() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
@@ -162,6 +163,7 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied() {
     let master = Node::founder().await;
     let others = [
@@ -261,6 +263,7 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_removed_master_does_not_pass_its_refusal_on_to_a_worker() {
     let leader = Node::founder().await;
     let departing = Node::joined(&leader, Role::Master).await;

@@ -77,6 +77,7 @@ async fn three_masters() -> [Node; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn the_leader_passes_the_leadership_on_and_leaves() {
     let [first, second, third] = three_masters().await;
     let worker = Node::joined(&second, Role::Worker).await;
@@ -133,6 +134,7 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
     let [first, second, third] = three_masters().await;
     for (drained, other) in [(&second, &third), (&third, &second)] {
@@ -227,6 +229,7 @@ async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn members_are_drained_and_removed_by_a_master_and_told_so() {
     let [first, second, third] = three_masters().await;
     let worker = Node::joined(&second, Role::Worker).await;
@@ -384,6 +387,7 @@ async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_switch_of_roles_goes_on_after_a_restart() {
     let first = Node::founder().await;
     for removed in [false, true] {
@@ -419,6 +423,7 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_master_that_restarts_while_it_becomes_a_worker_can_be_a_master_again() {
     let [first, second, third] = three_masters().await;
     let name = peer(&third);

@@ -566,6 +566,7 @@ async fn raft_timers_default_to_a_local_network() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
     let first = Node::start().await;
     first.cluster.init_with(Timing::WAN).await.unwrap();

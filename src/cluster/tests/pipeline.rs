@@ -9,6 +9,7 @@ use crate::cluster::link::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
     let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;

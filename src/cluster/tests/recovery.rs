@@ -175,6 +175,7 @@ async fn restored(backup: &std::path::Path) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_again() {
     let lost = Node::start().await;
     let folder = tempfile::tempdir().unwrap();
@@ -349,6 +350,7 @@ async fn a_backup_has_all_acknowledged_changes_or_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     let lost = Node::start().await;
     let folder = tempfile::tempdir().unwrap();
@@ -388,6 +390,7 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
     let lost = Node::start().await;
     let folder = tempfile::tempdir().unwrap();

@@ -48,6 +48,7 @@ async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn explain_names_the_quota_that_has_refused_a_published_task() {
     let (master, leecher) = at_quota().await;
     let signed = tasks::submit::sign(
@@ -136,6 +137,7 @@ async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn refusals_reach_their_author_at_a_limited_rate() {
     use tasks::topics::{Payload, tasks_topic};
     let (master, leecher) = at_quota().await;

@@ -516,6 +516,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
     let master = drained_founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
@@ -546,6 +547,7 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let master = drained_founder().await;
     let drained = Node::joined(&master, Role::Worker).await;
@@ -671,6 +673,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
 
 /// A master that adds a pin rarely has its content.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_the_pin() {
     let master = drained_founder().await;
     let pin = cid(1);

@@ -269,6 +269,7 @@ async fn a_master_that_has_just_joined_changes_no_guarded_setting_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_master_that_has_just_joined_knows_the_pins_and_the_revoked_tokens() {
     let first = Node::start().await;
     let late = Node::start().await;

@@ -58,6 +58,7 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;

@@ -71,6 +71,7 @@ async fn a_master_runs_tasks_that_no_worker_can() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_master_finishes_its_tasks_after_a_leadership_transfer() {
     let first = Node::founder_with(STEADY).await;
     let second = Node::joined(&first, Role::Master).await;

@@ -75,6 +75,7 @@ async fn masters_without_the_log_are_not_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
     let first = Node::founder_with(STEADY).await;
     let mut masters = vec![first];

@@ -510,6 +510,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn every_name_is_found_and_no_other() {
         let names = names("any", 3000, 9, 9);
         let (root, blocks) = build(&ImportParams::default(), &names);

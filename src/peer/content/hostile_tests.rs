@@ -280,6 +280,7 @@ async fn empty_chunks_are_not_read() {
 
 /// A child that is repeated in the whole file, and has one byte among thousands of empty children.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_repeated_wide_node_costs_only_its_bytes() {
     let fixture = fixture();
     let content = &fixture.content;
@@ -444,6 +445,7 @@ fn malformed(error: &ContentError) -> bool {
 /// A million entries in two blocks: each slot of the root links to the same shard, so no entry is
 /// in the slot of its hash.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_repeated_shard_is_refused_at_its_first_slot() {
     let fixture = fixture();
     let content = &fixture.content;

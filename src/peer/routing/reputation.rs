@@ -712,6 +712,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow; .ci/run long runs it"]
         fn scores_stay_in_bounds_whatever_happens(
             observations in proptest::collection::vec(
                 (any_observation(), 0u64..1 << 36, 0.0f64..1.0),

@@ -610,6 +610,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow; .ci/run long runs it"]
     async fn a_node_starts_again_when_the_work_of_its_last_run_has_ended() {
         let folder = tempfile::tempdir().unwrap();
         let start = || {

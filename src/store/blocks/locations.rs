@@ -294,6 +294,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow; .ci/run long runs it"]
         fn the_table_matches_a_hash_map(steps in proptest::collection::vec((0u16..700, any::<u32>(), 0u8..4), 0..3000)) {
             let mut locations = LocationTable::default();
             let mut model: HashMap<Fingerprint, Location> = HashMap::new();

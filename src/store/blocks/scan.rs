@@ -240,6 +240,7 @@ mod tests {
 
     /// A performance test: reading the file again for each magic would take hours.
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn resynchronising_over_many_magics_takes_linear_time() {
         let mut file = tempfile::tempfile().unwrap();
         let bytes = MAGIC.repeat(1 << 21);

@@ -275,6 +275,7 @@ async fn identity_blocks_are_never_stored() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn the_store_matches_a_map_after_crashes() {
     let mut random = Random::new();
     for _ in 0..2 {

@@ -273,6 +273,7 @@ async fn a_flipped_bit_is_damage_or_cuts_the_last_write_alone() {
 
 /// Crashes at any point between creating a segment and completing its first frame.
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
     let mut random = Random::new();
     for purged in [None, Some(3)] {

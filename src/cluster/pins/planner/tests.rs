@@ -230,6 +230,7 @@ fn a_thousand_workers_share_100_terabytes_evenly() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn five_of_six_small_workers_keep_two_copies_of_what_nearly_fills_them() {
     for seed in 0..16 {
         let mut world = World {
@@ -291,6 +292,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn no_history_of_members_and_leaders_costs_a_needed_copy_and_each_settles(
         sites in prop::collection::vec((0u8..4, 1u64..9), 2..24),
         masters in 0u64..3,

@@ -216,6 +216,7 @@ impl Worker {
 /// Members join, fall silent, fill up, are drained, come back and switch roles. None loses its
 /// disk.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_could_hold_it() {
     use Fitness::{Away, Failing, Fit, Leaving, Lost};
 
@@ -331,6 +332,7 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
 /// One group, with pins added, subgroups split and holders changed while members read, copy and
 /// report at any time.
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_report_of_a_split_group_never_counts_for_a_pin_that_the_member_lacks() {
     use crate::cluster::pins::status::state_of;
 

@@ -156,6 +156,7 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_snapshot() {
     let policy = SnapshotPolicy {
         every: 100,

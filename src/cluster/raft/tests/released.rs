@@ -26,6 +26,7 @@ fn same_bytes<T: Stored>(bytes: &[u8]) -> T {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn everything_the_first_release_wrote_is_read_and_written_alike() {
     let archive = test_support::checkout().join("tests/fixtures/released/7db4378.tar.xz");
     let dir = tempfile::tempdir().unwrap();

@@ -18,6 +18,7 @@ async fn five() -> (Masters, [u8; 5]) {
 /// openraft#2080: its heartbeats would keep the one follower that it reaches from voting for
 /// another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_leader_without_a_majority_lets_its_last_follower_elect_another() {
     let (mut masters, [leader, bridge, one, other, dead]) = five().await;
     masters.stop(dead).await;

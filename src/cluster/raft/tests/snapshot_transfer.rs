@@ -148,6 +148,7 @@ impl Link for ResumableLink {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
     let one = tempfile::tempdir().unwrap();
     let two = tempfile::tempdir().unwrap();

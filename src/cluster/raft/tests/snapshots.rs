@@ -232,6 +232,7 @@ async fn noops(raft: &Raft, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_slow_master_does_not_keep_the_log_beyond_its_limit() {
     let one = tempfile::tempdir().unwrap();
     let two = tempfile::tempdir().unwrap();
@@ -387,6 +388,7 @@ async fn a_master_starts_despite_a_damaged_snapshot_that_it_does_not_need() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_large_state_gets_snapshots_at_longer_intervals() {
     const EVERY: u64 = 250;
     let masters = masters::Masters::new(

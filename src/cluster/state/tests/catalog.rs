@@ -171,6 +171,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn a_cid_is_pinned_while_anyone_wants_it_and_no_longer(
         steps in prop::collection::vec((0u8..6, 0usize..3, 0u8..3, 0u8..3), 1..40),
     ) {

@@ -219,6 +219,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn random_histories_keep_the_invariants(
         steps in proptest::collection::vec((any_step(), 0u64..9_000), 1..60),
         snapshot_at in 0usize..60,

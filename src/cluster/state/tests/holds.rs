@@ -160,6 +160,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn a_root_has_the_most_copies_that_any_hold_asks_for(
         log in prop::collection::vec(prop::collection::vec((0usize..3, 0u8..2, 0u8..7), 1..4), 1..15),
     ) {
@@ -262,6 +263,7 @@ fn parts_follow_the_strongest_pin_above_them_and_go_with_the_last() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn the_parts_of_a_huge_pin_are_released_in_several_entries() {
     let part = |branch: u8, leaf: u8| *Block::new_v0(vec![branch, leaf]).unwrap().cid();
     let mut machine = TestMachine::with_catalog();

@@ -233,6 +233,7 @@ mod tests {
     /// Such a leader's proposals fail at once, so it would repeat them, and their log lines,
     /// forever.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow; .ci/run long runs it"]
     async fn a_leader_without_a_majority_proposes_nothing() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();

@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn the_only_copy_stays_until_another_member_has_one() {
     let master = drained_founder().await;
     let first = Node::joined(&master, Role::Worker).await;
@@ -93,6 +94,7 @@ async fn the_only_copy_stays_until_another_member_has_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
     let master = Node::founder().await;
     let workers = [
@@ -160,6 +162,7 @@ async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
     let master = drained_founder().await;
     let pin = cid(1);
@@ -204,6 +207,7 @@ async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn of_two_holders_that_leave_at_once_one_stays() {
     let master = Node::founder().await;
     let workers = [

@@ -146,6 +146,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn damaged_directories_never_panic(
         at: prop::sample::Index,
         to: u8,

@@ -271,6 +271,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
         #[test]
+        #[ignore = "slow; .ci/run long runs it"]
         fn finds_the_closest_reachable_peers(
             size in 1usize..80,
             dead_every in 3usize..20,

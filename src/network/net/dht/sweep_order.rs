@@ -126,6 +126,7 @@ pub(super) mod tests {
     }
 
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn batches_have_each_cid_once_and_share_no_slice() {
         let dir = tempfile::tempdir().unwrap();
         let all = cids(0..4 * BATCH);

@@ -131,6 +131,7 @@ async fn the_routing_table_refills_after_an_outage() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_node_with_many_saved_peers_reconnects_after_an_outage() {
     let node = Node::new().await;
     let mut others = Vec::new();

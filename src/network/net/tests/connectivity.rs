@@ -482,6 +482,7 @@ async fn a_peer_to_stay_connected_to_is_dialled_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_peer_that_refuses_after_the_handshake_is_dialled_with_pauses() {
     let a = Node::new().await;
     let b = Node::new().await;

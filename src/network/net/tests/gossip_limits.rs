@@ -147,6 +147,7 @@ async fn the_largest_messages_arrive_back_to_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn announcements_of_a_busy_topic_fit_the_default_limit_of_other_peers() {
     let (node, mut reader) = subscriber().await;
     let author = author_beside(&node).await;
@@ -167,6 +168,7 @@ async fn announcements_of_a_busy_topic_fit_the_default_limit_of_other_peers() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn long_announcements_of_other_peers_are_followed() {
     let (node, mut reader) = subscriber().await;
     let author = Node::new().await;
@@ -178,6 +180,7 @@ async fn long_announcements_of_other_peers_are_followed() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn an_unanswered_request_expires_and_is_repeated() {
     let (node, _reader) = subscriber().await;
     let author = Node::new().await;

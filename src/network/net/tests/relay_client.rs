@@ -162,6 +162,7 @@ async fn a_reservation_that_is_granted_or_renewed_after_its_listener_has_closed_
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_relay_that_adds_addresses_with_each_renewal_is_given_up() {
     let mut test = Reserving::new().await;
     grant(test.next_request().await, 1..101).await;

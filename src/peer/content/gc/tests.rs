@@ -226,6 +226,7 @@ async fn work(content: Content, own: Vec<u64>, mut random: Random, steps: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/run long runs it"]
 async fn concurrent_changes_lose_no_reachable_block() {
     let given = std::env::var("GC_SEED")
         .ok()
@@ -304,6 +305,7 @@ async fn concurrent_changes_lose_no_reachable_block() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/run long runs it"]
 async fn garbage_added_again_during_a_collection_is_kept() {
     let fixture = fixture();
     let content = &fixture.content;

@@ -431,6 +431,7 @@ fn any_op() -> impl Strategy<Value = Op> {
 
 proptest! {
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn nothing_unwanted_is_sent_and_budgets_hold(
         ops in proptest::collection::vec(any_op(), 1..300),
     ) {

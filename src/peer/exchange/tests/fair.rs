@@ -90,6 +90,7 @@ async fn a_block_stored_under_another_cid_is_delivered() {
 
 /// A link of 400 kB/s: the message arrives in pieces. Another, faster peer has the block too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_block_with_slow_progress_is_not_requested_from_others() {
     soon("a transfer without a stall", async {
         while !check_slow_transfer().await {

@@ -27,6 +27,7 @@ async fn blocks_of_two_to_four_mebibytes_are_fetched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_block_over_the_limit_is_refused_and_its_provider_is_not_charged() {
     let node = Node::new().await;
     let mut peer = Raw::new(PROTOCOLS).await;

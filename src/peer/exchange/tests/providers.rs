@@ -94,6 +94,7 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_provider_that_several_searches_find_counts_once() {
     let empty = Node::new().await;
     let node = Node::new().await;

@@ -196,6 +196,7 @@ async fn a_provider_is_found_behind_departed_ones() {
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_provider_that_has_left_the_address_of_its_record_is_looked_up() {
     let (socket, stale) = abandoned();
     fetch_behind(0, &[], Some(&stale)).await;

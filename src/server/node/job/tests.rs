@@ -413,6 +413,7 @@ impl TaskHandler for Stalling {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
     let folder = tempfile::tempdir().unwrap();
     let builder = |name: &str| {
@@ -609,6 +610,7 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
     struct Crashes;
     impl TaskHandler for Crashes {

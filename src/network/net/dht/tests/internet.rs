@@ -413,6 +413,7 @@ async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn few_keys_are_announced_several_at_a_time() {
     let (lookups, took) = sweep(2000, 100).await;
     assert!(lookups <= 110 && took < Duration::from_secs(120));

@@ -312,6 +312,7 @@ async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_a
 }
 
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn every_provided_key_is_found_in_small_networks() {
     for size in [1, 2, 3, 10, 30] {
         every_key_is_found(size).await;
@@ -368,6 +369,7 @@ async fn all_servers_are_asked_at_once_after_an_outage_of_the_own_link() {
 
 /// `KEYS` sets their number.
 #[tokio::test]
+#[ignore = "slow; .ci/run long runs it"]
 async fn many_keys_share_their_lookups() {
     let rng = &mut StdRng::seed_from_u64(1);
     let network = Network::settled(200, rng);

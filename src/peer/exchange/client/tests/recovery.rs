@@ -34,6 +34,7 @@ fn a_blocked_session_gets_the_window_of_another() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn lost_replies_are_requested_again_from_the_only_peer() {
     for (loss, limit) in [(5, 30), (30, 60), (60, 120)] {
         let mut sim = Sim::new(&[Behavior::Honest], 250);
@@ -206,6 +207,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     // A failure prints the seed and the nodes.
     #[test]
+    #[ignore = "slow; .ci/run long runs it"]
     fn one_honest_peer_suffices(
         seed in any::<u64>(),
         others in proptest::collection::vec((any_behavior(), 0u64..60, 0u32..60), 0..5),
@@ -279,6 +281,7 @@ fn copies_after_a_broken_stream_are_not_charged() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
     let milliseconds = |behaviors: &[Behavior]| {
         let mut sim = Sim::new(behaviors, 400);

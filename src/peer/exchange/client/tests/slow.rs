@@ -236,6 +236,7 @@ fn want_singly(sim: &mut Sim, blocks: std::ops::Range<u32>) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_distant_peer_sends_the_small_blocks_of_many_sessions_in_few_round_trips() {
     let (mut sim, _) = slow(&[100e3], 600);
     sim.size = 100;
