@@ -106,11 +106,7 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
                 .await
                 .unwrap();
             let second = start_with_skew(-3 * DAY, new_dir()).await;
-            second
-                .cluster
-                .join(nodes[0].addrs(), &token, Role::Master)
-                .await
-                .unwrap();
+            second.join_with(&nodes[0], &token, Role::Master).await;
             nodes.push(second);
         }
 
@@ -270,11 +266,7 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
             .await
             .unwrap();
         let member = start_with_skew(by_ms, new_dir()).await;
-        member
-            .cluster
-            .join(master.addrs(), &token, Role::Leecher)
-            .await
-            .unwrap();
+        member.join_with(&master, &token, Role::Leecher).await;
 
         let warning = poll("it is told", async || {
             member.cluster.warnings().unwrap().pop()
@@ -331,11 +323,7 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
         .token_create(Role::Worker, TIMEOUT)
         .await
         .unwrap();
-    worker
-        .cluster
-        .join(master.addrs(), &token, Role::Worker)
-        .await
-        .unwrap();
+    worker.join_with(&master, &token, Role::Worker).await;
 
     assert_ne!(worker.cluster.link().unwrap().node, Some(node));
     let task = worker

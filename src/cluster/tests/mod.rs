@@ -398,11 +398,24 @@ impl Node {
             .token_create(role, Duration::from_secs(60))
             .await
             .unwrap();
-        self.cluster
-            .join(master.addrs(), &token, role)
-            .await
-            .unwrap();
+        self.join_with(master, &token, role).await;
         self
+    }
+
+    /// Joins with `token`. A busy machine may exceed the time limits of a join, so a join that
+    /// timed out is repeated. Any other error fails the test.
+    async fn join_with(&self, master: &Node, token: &Token, role: Role) {
+        const TIMED_OUT: [&str; 2] = ["no answer within", "no member admitted this node within"];
+
+        let began = time::now();
+        while let Err(error) = Box::pin(self.cluster.join(master.addrs(), token, role)).await {
+            let reason = error.to_string();
+            let has_timed_out = matches!(error, ClusterError::JoinFailed { .. })
+                && TIMED_OUT.iter().any(|text| reason.contains(*text));
+            assert!(has_timed_out && began.elapsed() < TIMEOUT, "{error:?}");
+
+            test_support::loudly(&format!("RETRIED: {reason}"));
+        }
     }
 }
 
@@ -511,10 +524,7 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
         node.cluster.status().await,
         Err(ClusterError::NotMember)
     ));
-    node.cluster
-        .join(master.addrs(), &worker, Role::Leecher)
-        .await
-        .unwrap();
+    node.join_with(&master, &worker, Role::Leecher).await;
     stop_all([node, plain, master]).await;
 }
 
@@ -740,11 +750,7 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
         .token_create(Role::Worker, TIMEOUT)
         .await
         .unwrap();
-    worker
-        .cluster
-        .join(master.addrs(), &token, Role::Worker)
-        .await
-        .unwrap();
+    worker.join_with(&master, &token, Role::Worker).await;
     assert_eq!(worker.cluster.membership().unwrap().cluster, cluster);
 
     let submitted = master

@@ -148,11 +148,7 @@ async fn revoked_tokens_admit_no_more() {
     let kept = Node::joined(&master, Role::Worker).await;
     let worker = Node::start().await;
     let late = Node::start().await;
-    worker
-        .cluster
-        .join(master.addrs(), &token, Role::Worker)
-        .await
-        .unwrap();
+    worker.join_with(&master, &token, Role::Worker).await;
 
     let listed = master.cluster.tokens().await.unwrap();
     assert_eq!(

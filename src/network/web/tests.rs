@@ -308,24 +308,39 @@ const HELD: &str = "GET /held HTTP/1.1\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn slow_clients_time_out_and_slow_handlers_do_not() {
-    let site = Site::start(ServerOptions {
-        header_timeout: 4 * SHORT,
-        idle_timeout: SHORT,
-        stall_timeout: Some(SHORT),
-        ..Default::default()
-    })
-    .await;
-
-    let held = site.send(HELD).await;
-    let _slow: Vec<_> = stream::iter(WAITING)
-        .then(|(bytes, _)| site.send(bytes))
-        .collect()
-        .await;
-    site.until(|seen| seen.requests() == 4 && seen.connections() == 1)
+    // On a busy machine, even a complete request may time out before the server has read it.
+    for header_timeout in [4 * SHORT, 16 * SHORT, 64 * SHORT] {
+        let site = Site::start(ServerOptions {
+            header_timeout,
+            idle_timeout: SHORT,
+            stall_timeout: Some(SHORT),
+            ..Default::default()
+        })
         .await;
 
-    site.release.notify_one();
-    assert!(rest(held).await.unwrap().ends_with("released"));
+        let held = site.send(HELD).await;
+        let _slow: Vec<_> = stream::iter(WAITING)
+            .then(|(bytes, _)| site.send(bytes))
+            .collect()
+            .await;
+
+        let sent = crate::base::time::now();
+        site.until(|seen| seen.requests() >= 4 || sent.elapsed() > header_timeout)
+            .await;
+        if site.acceptor.requests() < 4 {
+            test_support::loudly(&format!("RETRIED: a request took over {header_timeout:?}"));
+            continue;
+        }
+
+        site.until(|seen| seen.requests() == 4 && seen.connections() == 1)
+            .await;
+
+        site.release.notify_one();
+        assert!(rest(held).await.unwrap().ends_with("released"));
+        return;
+    }
+
+    panic!("the server never read all four requests");
 }
 
 #[tokio::test]

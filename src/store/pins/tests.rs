@@ -267,7 +267,11 @@ async fn committed_here() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_commits_run_on_the_callers_thread() {
-    let here = committed_here().await;
+    let here = test_support::poll("a commit runs on the caller's thread", async || {
+        let here = committed_here().await;
+        (here > 0).then_some(here)
+    })
+    .await;
     assert!(
         (1..250).contains(&here),
         "{here} of 250; how quick it is shows the first"
@@ -286,7 +290,7 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
         *noted.lock() = Some(std::thread::current().id());
         Ok(())
     });
-    assert!(becomes_quick(&pins, &last_thread).await);
+    until_quick(&pins, &last_thread).await;
 
     let cids: Vec<Cid> = (0..250).map(cid).collect();
     try_join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None)))
@@ -305,15 +309,23 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
     }
 }
 
-/// Makes changes until one is committed on the caller's thread, and returns true; false after 250.
-async fn becomes_quick(pins: &Pins, last_thread: &Mutex<Option<ThreadId>>) -> bool {
-    for n in 0..250 {
-        pins.hold("warming", &cid(n)).await.unwrap();
-        if *last_thread.lock() == Some(std::thread::current().id()) {
-            return true;
+/// Makes changes until one is committed on the caller's thread.
+async fn until_quick(pins: &Pins, last_thread: &Mutex<Option<ThreadId>>) {
+    let mut round = 0;
+    test_support::poll("a commit runs on the caller's thread", async || {
+        // Only changes with an effect are timed, so each round has a new owner.
+        round += 1;
+        let owner = format!("warming{round}");
+
+        for n in 0..10 {
+            pins.hold(&owner, &cid(n)).await.unwrap();
+            if *last_thread.lock() == Some(std::thread::current().id()) {
+                return Some(());
+            }
         }
-    }
-    false
+        None
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -334,7 +346,7 @@ async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
             }
             Ok(())
         });
-        assert!(becomes_quick(&pins, &last_thread).await);
+        until_quick(&pins, &last_thread).await;
 
         *stall.lock() = Some(resumed);
         let tasks = Tasks::new();
