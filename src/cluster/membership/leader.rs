@@ -251,6 +251,7 @@ mod tests {
     };
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow; .ci/run long runs it"]
     async fn more_lost_members_than_one_entry_holds_are_all_logged() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();

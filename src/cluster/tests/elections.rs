@@ -479,6 +479,7 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let masters = masters().await;
     let [first, second, _] = &masters;

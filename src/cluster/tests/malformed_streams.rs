@@ -125,6 +125,7 @@ async fn a_call_whose_answer_breaks_off_fails_as_offline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_from_the_dht() {
     let master = Node::start().await;
     let first = Node::start().await;
@@ -201,6 +202,7 @@ async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn silent_streams_and_long_polls_do_not_block_other_requests() {
     const MANY: usize = 256;
     let master = Node::start().await;

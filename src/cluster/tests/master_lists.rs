@@ -5,6 +5,7 @@ use crate::cluster::model::MasterInfo;
 
 /// A new master replays the log, whose first entry names only the founder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_redirect_to_a_former_master_does_not_replace_the_running_ones() {
     let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;

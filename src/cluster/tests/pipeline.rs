@@ -90,6 +90,7 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
 
 /// A QUIC connection stays open for seconds after its process was killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn calls_reach_a_restarted_master_while_its_former_connection_is_open() {
     let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;

@@ -195,6 +195,7 @@ async fn a_listing_fetches_below_later_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_store_at_its_limit_does_not_get_every_block_twice() {
     let tasks = Tasks::new();
     let (provider, net) = online(&tasks).await;

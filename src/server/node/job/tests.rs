@@ -347,6 +347,7 @@ async fn a_job_waits_for_its_quota_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
 async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended() {
     let folder = tempfile::tempdir().unwrap();
     let progress = watch::Sender::default();

@@ -19,6 +19,7 @@ fn blocks_stored_by_other_tasks_free_the_window() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn a_blocked_session_gets_the_window_of_another() {
     let mut sim = Sim::new(&[Behavior::Honest], 400);
     let big = sim.client.open(cid(0));

@@ -132,6 +132,7 @@ fn two_slow_providers_send_few_duplicates() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn sessions_take_turns_at_a_peer() {
     for rate in [10e3, 300e3, 100e6] {
         let (mut sim, first) = slow(&[rate], 300);
