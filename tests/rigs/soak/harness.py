@@ -175,6 +175,9 @@ class Node:
             connection.request(method, path, body, headers)
             response = connection.getresponse()
             reply = response.read()
+        except http.client.IncompleteRead as error:
+            # A stream that fails is broken off, and may have given the reason before.
+            raise Failed(f"{self} {path}: broken off after {error.partial[-2000:]!r}") from None
         except (OSError, http.client.HTTPException) as error:
             raise Failed(f"{self} {path}: {error!r}") from None
         finally:
