@@ -297,7 +297,6 @@ fn a_demo_in_an_empty_folder_outlasts_a_pause_of_its_daemons() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
 fn a_demo_whose_member_dies_names_it() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = binary();
