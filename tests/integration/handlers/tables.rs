@@ -126,15 +126,17 @@ fn standard_output_never_mixes_with_the_files_that_a_run_writes() {
         let order = json!({"kind": "script", "input": input, "params": {"ipfs-kit.each": ""}});
         site.ended(&site.submit(order))
     };
+    let log_of = |task: &serde_json::Value| {
+        let id = task["id"].as_str().unwrap();
+        site.daemon.text(&["task", "logs", id])
+    };
 
     let task = run("echo the-whole-result >output/a; echo done", "echo printed");
     assert_eq!(
         ["a", "b"].map(|file| site.result(&task, file)),
         ["the-whole-result\n", "printed\n"]
     );
-    let log = site
-        .daemon
-        .text(&["task", "logs", task["id"].as_str().unwrap()]);
+    let log = log_of(&task);
     assert!(log.contains("only logged:\ndone\n"), "{log}");
 
     let task = run(
@@ -145,10 +147,34 @@ fn standard_output_never_mixes_with_the_files_that_a_run_writes() {
         ["a", "b"].map(|file| site.result(&task, file)),
         ["only\n", "1\n2\n3\n"]
     );
-    assert_fails(
-        &run("echo a", "echo the-whole-result >/dev/stdout; echo done"),
-        "on b wrote to /dev/stdout and then printed",
+
+    for garbling in [
+        "echo the-whole-result >/dev/stdout; echo done",
+        "echo starting; echo 1 >/dev/stdout; echo done",
+    ] {
+        assert_fails(
+            &run("echo a", garbling),
+            "on b wrote to /dev/stdout and then printed",
+        );
+    }
+
+    let task = run(
+        "grep x /dev/null >/dev/stdout || echo none",
+        "echo dropped; echo kept >/dev/stdout",
     );
+    assert_eq!(
+        ["a", "b"].map(|file| site.result(&task, file)),
+        ["none\n", "kept\n"]
+    );
+    let log = log_of(&task);
+    assert!(log.contains(r#""b" may lack earlier output"#), "{log}");
+
+    let log = log_of(&run(
+        "echo only >/dev/stdout",
+        "echo dropped >/dev/stdout; echo kept >/dev/stdout",
+    ));
+    assert!(!log.contains(r#""a" may lack"#), "{log}");
+    assert!(log.contains(r#""b" may lack"#), "{log}");
 
     assert_fails(&run("echo a >output/b", "echo b"), "on b has two results");
     assert_fails(&run("echo a", "echo b >output/a"), "on a has two results");

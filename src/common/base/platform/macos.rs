@@ -172,7 +172,7 @@ impl OverwriteWatch {
         Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
     }
 
-    pub fn was_overwritten(&self, _file: &Path) -> io::Result<Option<bool>> {
+    pub fn writes(&self, _file: &Path) -> io::Result<Option<super::Writes>> {
         match *self {}
     }
 }

@@ -34,3 +34,14 @@ pub enum WriteBack {
     /// It has no disk. A write through a memory map may then never change a file's times.
     Never,
 }
+
+/// What an [`OverwriteWatch`] has seen of one file. A change is a write or a truncation.
+#[derive(Debug, Default)]
+pub struct Writes {
+    /// How often a writer has closed the file.
+    pub closes: usize,
+    /// Changes in a row may count as one.
+    pub changes_before_first_close: usize,
+    /// Whether a writer that still has the file open has changed it after the others closed it.
+    pub has_change_after_last_close: bool,
+}

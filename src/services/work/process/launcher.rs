@@ -17,7 +17,7 @@ use std::{
 
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-use tempfile::TempPath;
+use tempfile::{NamedTempFile, TempPath};
 
 use super::{
     denial::OUTSIDE_SANDBOX,
@@ -135,19 +135,42 @@ fn watch_results(files: &[PathBuf]) -> io::Result<OverwriteWatch> {
     OverwriteWatch::new(folders)
 }
 
-/// Whether the program has written to `/dev/stdout`, and then printed over that. Opening the path
-/// gives a second position in the same file.
-fn has_printed_over(stdout: &Path, watch: Option<&OverwriteWatch>) -> io::Result<bool> {
-    if let Some(watch) = watch
-        && let Some(was_overwritten) = watch.was_overwritten(stdout)?
-    {
-        return Ok(was_overwritten);
+/// Whether the run for `file` has written to `/dev/stdout`, and then printed over that. Opening the
+/// path gives a second position in the same file, and usually empties it. Logs a note where output
+/// may have been replaced as a whole, which the kernel does not tell from an empty write.
+fn has_printed_over(
+    file: &Path,
+    stdout: &NamedTempFile,
+    watch: Option<&OverwriteWatch>,
+) -> io::Result<bool> {
+    let writes = watch.map(|watch| watch.writes(stdout.path())).transpose()?;
+    let Some(writes) = writes.flatten() else {
+        writeln!(
+            io::stderr(),
+            "ipfs-kit: this run's use of /dev/stdout is not checked; raise the limits in \
+             `fs.inotify`"
+        )?;
+        return Ok(false);
+    };
+
+    // The program's standard output shares its position with this descriptor.
+    let printed_bytes = stdout.as_file().stream_position()?;
+    let has_remains = stdout.as_file().metadata()?.len() > printed_bytes;
+    // One change may be only the truncation.
+    let had_data = has_remains || writes.changes_before_first_close > 1;
+    if had_data && writes.has_change_after_last_close {
+        return Ok(true);
     }
 
-    writeln!(
-        io::stderr(),
-        "ipfs-kit: this run's use of /dev/stdout is not checked; raise the limits in `fs.inotify`"
-    )?;
+    let writers = writes.closes + usize::from(printed_bytes > 0);
+    if writers > 1 {
+        writeln!(
+            io::stderr(),
+            "ipfs-kit: the result for {:?} may lack earlier output, because /dev/stdout was opened \
+             anew; to keep all of it, add `| cat` to the command that writes there",
+            name_of(file)
+        )?;
+    }
     Ok(false)
 }
 
@@ -174,7 +197,7 @@ fn run_on(
     // version of Landlock forbids moves between folders.
     let parent = result.parent().expect("a result is below `output`");
     fs::create_dir_all(parent)?;
-    let mut stdout = tempfile::NamedTempFile::with_prefix_in(".ipfs-kit-stdout-", parent)?;
+    let mut stdout = NamedTempFile::with_prefix_in(".ipfs-kit-stdout-", parent)?;
     let end = run(
         job,
         command(job, Some(file))
@@ -183,7 +206,7 @@ fn run_on(
             .stdout(stdout.as_file().try_clone()?),
     );
 
-    let is_garbled = end == End::Exited(0) && has_printed_over(stdout.path(), watch)?;
+    let is_garbled = end == End::Exited(0) && has_printed_over(file, &stdout, watch)?;
     if result.symlink_metadata().is_err() {
         if is_garbled {
             return Ok(End::PrintedOver);
