@@ -205,7 +205,8 @@ class Node:
             raise
 
         history.info("  ok: %.2000s", reply.decode().replace("\n", " "))
-        return [json.loads(line) for line in reply.splitlines()]
+        # A slow reply has empty lines, which keep the connection alive.
+        return [json.loads(line) for line in reply.splitlines() if line]
 
     def call(self, method: str, path: str, body: Any = None, token: str = "") -> Any:
         lines = self.lines(method, path, body, token)
