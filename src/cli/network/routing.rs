@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
+    base::OrderBy,
     cli::{Context, Failure, Need, json_help, output, reach},
     http::{model::RoutingEvent, rest::peers::PeerScore},
     routing::reputation::NEUTRAL,
@@ -239,7 +240,7 @@ async fn find_providers(
             });
         }
     }
-    providers.sort_by(|a, b| b.score.total_cmp(&a.score));
+    providers.order_by(|a, b| b.score.total_cmp(&a.score));
 
     let output = ProvidersOutput { cid, providers };
     if output.providers.is_empty() {

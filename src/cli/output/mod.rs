@@ -158,6 +158,15 @@ impl Context {
         output: &T,
         text: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
+        self.show_any(output, Box::new(text))
+    }
+
+    /// Not generic, so that it is compiled once and not for every command.
+    fn show_any(
+        &self,
+        output: &dyn erased_serde::Serialize,
+        text: Box<dyn FnOnce() -> String + '_>,
+    ) -> Result<(), Failure> {
         let mut out = match self.common.format {
             Format::Json => serde_json::to_string(output).expect("plain data becomes JSON"),
             Format::Yaml => shape::yaml(output),

@@ -4,7 +4,7 @@
 use futures::{Stream, StreamExt, future};
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
 
-use crate::base::{Cid, NodeId, PeerId};
+use crate::base::{Cid, NodeId, OrderBy, PeerId};
 use crate::cluster::jobs::{JobRow, JobRows};
 use crate::cluster::membership::admission;
 use crate::cluster::raft::State;
@@ -131,7 +131,7 @@ impl Cluster {
 
         let mut peers = Vec::from_iter(link.masters().iter().map(|master| master.peer));
         let leader = link.leader();
-        peers.sort_by_key(|peer| Some(*peer) != leader);
+        peers.order_by_key(|peer| Some(*peer) != leader);
         peers
     }
 

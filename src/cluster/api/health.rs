@@ -2,7 +2,6 @@
 
 use futures::Stream;
 
-use crate::cluster::health::alert_events::{self, AlertEvent, CALL_TIMEOUT};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, member_messages::MembersRequest, payload,
     rpc::StatusResponse, unexpected,
@@ -13,6 +12,10 @@ use crate::cluster::model::{
     view::{ClusterStatus, MeStatus},
 };
 use crate::cluster::{Alert, Cluster, ClusterError};
+use crate::{
+    base::CollectMap,
+    cluster::health::alert_events::{self, AlertEvent, CALL_TIMEOUT},
+};
 
 impl Cluster {
     /// For tests: sets this node's clock ahead, or behind if negative.
@@ -132,7 +135,7 @@ impl Cluster {
             let names = wiped
                 .into_iter()
                 .map(|(peer, facts)| (peer, facts.name))
-                .collect();
+                .collect_map();
             return problems_with_wiped(&status.members, &names);
         }
 

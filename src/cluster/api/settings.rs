@@ -1,6 +1,6 @@
 //! Reads and changes the cluster's settings.
 
-use crate::base::Kind;
+use crate::base::{CollectMap, Kind};
 use crate::cluster::model::refused;
 use crate::cluster::settings::{
     ClusterSetting, ClusterSettings, change, check, fetch, key, number, own_keys, privacy::Policy,
@@ -99,7 +99,9 @@ impl Cluster {
             let mut restored = known.clone();
             restored.set(earlier_values, author);
             let keys = document.values.keys().chain(restored.values.keys());
-            let values = keys.map(|key| (key.clone(), restored.value(key))).collect();
+            let values = keys
+                .map(|key| (key.clone(), restored.value(key)))
+                .collect_map();
 
             let before = Policy::of(document);
             set(self.data(), document, values, masters, author)?;

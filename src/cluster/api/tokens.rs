@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::{Role, random};
+use crate::base::{OrderBy, Role, random};
 use crate::cluster::link::REQUEST_TIMEOUT;
 use crate::cluster::membership::tokens::{self, TokenRecord};
 use crate::cluster::model::Token;
@@ -49,7 +49,7 @@ impl Cluster {
 
         let mut records = Vec::from_iter(link.rows::<Tokens>(REQUEST_TIMEOUT).await?.into_values());
         records.retain(|record| record.expires_ms > link.clock.now_ms());
-        records.sort_by_key(|record| record.created_ms);
+        records.order_by_key(|record| record.created_ms);
         Ok(records)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::{NodeId, Role};
+use crate::base::{NodeId, OrderBy, Role};
 use crate::cluster::model::{Member, MemberState, PinRecord};
 
 /// Member slots that the leader keeps free for joining nodes.
@@ -33,7 +33,7 @@ impl EvictionPlan {
         };
 
         let mut lost: Vec<&Member> = members.iter().filter(is_candidate).collect();
-        lost.sort_by_key(|m| (m.since_ms, m.node));
+        lost.order_by_key(|m| (m.since_ms, m.node));
         EvictionPlan::of(members, lost.into_iter().map(|m| m.node).collect())
     }
 

@@ -13,7 +13,7 @@ use super::{
     server,
 };
 use crate::base::{
-    HasKind, Kind, NodeId, PeerId, random,
+    HasKind, Kind, NodeId, OrderBy, PeerId, random,
     retry::{self, Retry},
     time,
 };
@@ -73,7 +73,7 @@ impl Link {
         let former = *self.former_leader.lock();
 
         // A leader without a connection is most likely down: reachable masters know its successor.
-        peers.sort_by_key(|p| {
+        peers.order_by_key(|p| {
             (
                 first != Some(*p),
                 !self.net.peers().is_connected(p),
@@ -268,74 +268,78 @@ impl Link {
         calling.await
     }
 
-    async fn call_in_turn(&self, request: RpcRequest, timeout: Duration) -> Response {
-        let call_timeout =
-            CALL_TIMEOUT + Duration::from_millis(u64::from(request.wait_ms().unwrap_or(0)));
-        let last_error = Mutex::new("no master is known".to_owned());
+    fn call_in_turn(&self, request: RpcRequest, timeout: Duration) -> BoxFuture<'_, Response> {
+        Box::pin(async move {
+            let call_timeout =
+                CALL_TIMEOUT + Duration::from_millis(u64::from(request.wait_ms().unwrap_or(0)));
+            let last_error = Mutex::new("no master is known".to_owned());
 
-        let calling = async {
-            let mut retry = Retry::new(retry::REQUEST);
-            'rounds: loop {
-                let mut round = Round::default();
-                let mut outdated = Vec::new();
-                while let Some(peer) = round.next(self.candidates(round.named)) {
-                    let elections = self.elections();
-                    match self
-                        .call_ignoring(&round.silent, peer, request.clone(), call_timeout)
-                        .await
-                    {
-                        // The announcement is newer than a redirect, and masters that have failed
-                        // may answer now.
-                        Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
-                        Ok(RpcResponse::Elsewhere { leader, masters }) => {
-                            self.learn_masters(peer, masters);
-                            self.set_leader(leader);
-                            round.named = leader;
-                        }
-                        Ok(response) => return Ok(response),
-                        Err(e @ ClusterError::Outdated { .. }) => {
-                            outdated.push(peer);
-                            *last_error.lock() = e.to_string();
-                        }
-                        Err(e) if is_final(&e) => return Err(e),
-                        Err(
-                            e @ ClusterError::Refused {
-                                kind: Kind::Busy, ..
-                            },
-                        ) if matches!(request, RpcRequest::Submit(_)) => {
-                            return Err(e);
-                        }
-                        Err(e) => {
-                            self.forget_leader(peer);
-                            match e.kind() {
-                                Kind::Timeout => round.silent.push(peer),
-                                _ => round.failed.push(peer),
+            let calling = async {
+                let mut retry = Retry::new(retry::REQUEST);
+                'rounds: loop {
+                    let mut round = Round::default();
+                    let mut outdated = Vec::new();
+                    while let Some(peer) = round.next(self.candidates(round.named)) {
+                        let elections = self.elections();
+                        match self
+                            .call_ignoring(&round.silent, peer, request.clone(), call_timeout)
+                            .await
+                        {
+                            // The announcement is newer than a redirect, and masters that have failed
+                            // may answer now.
+                            Ok(RpcResponse::Elsewhere { .. }) if elections.any() => {
+                                continue 'rounds;
                             }
-                            *last_error.lock() = e.to_string();
+                            Ok(RpcResponse::Elsewhere { leader, masters }) => {
+                                self.learn_masters(peer, masters);
+                                self.set_leader(leader);
+                                round.named = leader;
+                            }
+                            Ok(response) => return Ok(response),
+                            Err(e @ ClusterError::Outdated { .. }) => {
+                                outdated.push(peer);
+                                *last_error.lock() = e.to_string();
+                            }
+                            Err(e) if is_final(&e) => return Err(e),
+                            Err(
+                                e @ ClusterError::Refused {
+                                    kind: Kind::Busy, ..
+                                },
+                            ) if matches!(request, RpcRequest::Submit(_)) => {
+                                return Err(e);
+                            }
+                            Err(e) => {
+                                self.forget_leader(peer);
+                                match e.kind() {
+                                    Kind::Timeout => round.silent.push(peer),
+                                    _ => round.failed.push(peer),
+                                }
+                                *last_error.lock() = e.to_string();
+                            }
                         }
                     }
-                }
 
-                // Retrying is pointless if the leader does not know the request.
-                let all_outdated = outdated.len() == round.called.len();
-                if let Some(peer) = outdated
-                    .into_iter()
-                    .find(|peer| all_outdated || self.leader() == Some(*peer))
-                {
-                    return Err(ClusterError::Outdated { peer });
+                    // Retrying is pointless if the leader does not know the request.
+                    let all_outdated = outdated.len() == round.called.len();
+                    if let Some(peer) = outdated
+                        .into_iter()
+                        .find(|peer| all_outdated || self.leader() == Some(*peer))
+                    {
+                        return Err(ClusterError::Outdated { peer });
+                    }
+                    retry.wait().await;
                 }
-                retry.wait().await;
+            };
+
+            match tokio::time::timeout(timeout, calling).await {
+                Ok(response) => response,
+                Err(_) => Err(ClusterError::NoLeader {
+                    reason: self
+                        .stranding()
+                        .unwrap_or_else(|| last_error.lock().clone()),
+                }),
             }
-        };
-
-        match tokio::time::timeout(timeout, calling).await {
-            Ok(response) => response,
-            Err(_) => Err(ClusterError::NoLeader {
-                reason: self
-                    .stranding()
-                    .unwrap_or_else(|| last_error.lock().clone()),
-            }),
-        }
+        })
     }
 
     /// Calls the leader, whose address any master knows.

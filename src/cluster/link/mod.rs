@@ -46,7 +46,7 @@ use super::{
     raft::{ProposeError, Raft, Timing},
     state::{FOUNDER, MAX_MEMBERS, Reply, Request},
 };
-use crate::base::{Multiaddr, NodeId, PeerId, Role, Tasks};
+use crate::base::{Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
 use crate::net::{HUB, Net, Stream, is_loopback};
 use crate::store::Repo;
 use elections::Elections;
@@ -425,7 +425,7 @@ impl Link {
         for info in &mut masters {
             info.addrs.truncate(MAX_ADDRS);
         }
-        masters.sort_by_key(|m| m.peer);
+        masters.order_by_key(|m| m.peer);
 
         let removed: Vec<PeerId>;
         {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::time::timeout_at;
 
 use super::rpc::{Call, CallWithLevel, MAX_ANSWER_BYTES, PROTOCOL, RpcRequest, RpcResponse};
@@ -52,33 +53,44 @@ pub async fn call(
     call: &Call,
     limit: Duration,
 ) -> Result<RpcResponse, ClusterError> {
-    let deadline = time::timer_now() + limit;
-    let timed_out = |limit| ClusterError::Timeout {
-        what: format!("a response from {peer}"),
-        limit,
-    };
+    boxed_call(net, peer, call, limit).await
+}
 
-    let mut stream = match timeout_at(deadline, send_call(net, peer, call))
-        .await
-        .map_err(|_| timed_out(limit))?
-    {
-        // A master of a build without levels is in a cluster at level 0.
-        Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
-            return Ok(RpcResponse::Level(0));
-        }
-        sent => sent?,
-    };
+fn boxed_call<'a>(
+    net: &'a Net,
+    peer: PeerId,
+    call: &'a Call,
+    limit: Duration,
+) -> BoxFuture<'a, Result<RpcResponse, ClusterError>> {
+    Box::pin(async move {
+        let deadline = time::timer_now() + limit;
+        let timed_out = |limit| ClusterError::Timeout {
+            what: format!("a response from {peer}"),
+            limit,
+        };
 
-    let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
-    let bytes = length
-        .await
-        .map_err(|_| timed_out(limit))??
-        .ok_or(NetError::Closed { peer })?;
+        let mut stream = match timeout_at(deadline, send_call(net, peer, call))
+            .await
+            .map_err(|_| timed_out(limit))?
+        {
+            // A master of a build without levels is in a cluster at level 0.
+            Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
+                return Ok(RpcResponse::Level(0));
+            }
+            sent => sent?,
+        };
 
-    let transfer = frame::transfer_time(bytes);
-    let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
-    let body = body.await.map_err(|_| timed_out(limit + transfer))??;
-    into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
+        let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
+        let bytes = length
+            .await
+            .map_err(|_| timed_out(limit))??
+            .ok_or(NetError::Closed { peer })?;
+
+        let transfer = frame::transfer_time(bytes);
+        let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
+        let body = body.await.map_err(|_| timed_out(limit + transfer))??;
+        into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
+    })
 }
 
 /// Reads one response.

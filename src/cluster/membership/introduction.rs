@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{admission, relay};
 use crate::base::{
-    Kind, Multiaddr, PeerId, Role, random,
+    Kind, Multiaddr, OrderBy, PeerId, Role, random,
     retry::{self, Retry},
 };
 use crate::cluster::link::{Link, Response, RpcRequest, RpcResponse, rpc::MAX_ADDRS, unexpected};
@@ -77,7 +77,7 @@ pub async fn widen(link: Arc<Link>) {
                 && member.shown_state() != Some(ShownState::Logged(MemberState::Lost))
         });
         workers.retain(|worker| worker.peer != link.peer && !peers.is_connected(&worker.peer));
-        workers.sort_by_cached_key(|_| random::u64());
+        workers.order_by_key(|_| random::u64());
 
         join_all(
             workers

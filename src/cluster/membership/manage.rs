@@ -8,6 +8,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
+
 use crate::base::{
     HasKind, Kind, NodeId, PeerId, Role,
     retry::{self, Retry},
@@ -319,44 +321,46 @@ async fn hand_over(link: &Arc<Link>, master: &Master, node: NodeId) -> Result<()
 }
 
 /// Asks the leader to transfer the leadership to `to`, or to one of its [`successors`].
-pub(crate) async fn transfer_leader(
+pub(crate) fn transfer_leader(
     link: &Arc<Link>,
     to: Option<NodeId>,
-) -> Result<(), ClusterError> {
-    let master = link.master("transfer the leadership")?;
-    let status = master.raft.status();
-    if to.is_some() && status.leader == to {
-        return Ok(());
-    }
+) -> BoxFuture<'_, Result<(), ClusterError>> {
+    Box::pin(async move {
+        let master = link.master("transfer the leadership")?;
+        let status = master.raft.status();
+        if to.is_some() && status.leader == to {
+            return Ok(());
+        }
 
-    if !status.is_leader {
-        let Some(leader) = status.leader_info.filter(|leader| leader.peer != link.peer) else {
-            return Err(ClusterError::NoLeader {
-                reason: "no leader is elected yet".into(),
-            });
-        };
-        let request = RpcRequest::TransferLeader { to };
-        return match link.call(leader.peer, request, HAND_OVER_TIMEOUT).await? {
-            RpcResponse::Done => Ok(()),
-            _ => Err(ClusterError::NoLeader {
-                reason: format!("{} is no longer the leader", leader.peer),
-            }),
-        };
-    }
+        if !status.is_leader {
+            let Some(leader) = status.leader_info.filter(|leader| leader.peer != link.peer) else {
+                return Err(ClusterError::NoLeader {
+                    reason: "no leader is elected yet".into(),
+                });
+            };
+            let request = RpcRequest::TransferLeader { to };
+            return match link.call(leader.peer, request, HAND_OVER_TIMEOUT).await? {
+                RpcResponse::Done => Ok(()),
+                _ => Err(ClusterError::NoLeader {
+                    reason: format!("{} is no longer the leader", leader.peer),
+                }),
+            };
+        }
 
-    let candidates = to.map_or_else(|| successors(master, status.node), |to| vec![to]);
-    if candidates.is_empty() {
-        return Err(refused(
-            Kind::Conflict,
-            "no other voting master is reachable",
-        ));
-    }
+        let candidates = to.map_or_else(|| successors(master, status.node), |to| vec![to]);
+        if candidates.is_empty() {
+            return Err(refused(
+                Kind::Conflict,
+                "no other voting master is reachable",
+            ));
+        }
 
-    master
-        .raft
-        .transfer_to_any(&candidates)
-        .await
-        .map_err(|e| refused(e.kind(), e.to_string()))
+        master
+            .raft
+            .transfer_to_any(&candidates)
+            .await
+            .map_err(|e| refused(e.kind(), e.to_string()))
+    })
 }
 
 /// The other live voters; drained ones only if there are no others. A removed master may still

@@ -11,7 +11,7 @@ use super::{
     leader::TICK,
     voters::{CaughtUp, LOST_FOR_GOOD_MS, RaftMaster, VoteLoss, target_voters},
 };
-use crate::base::{NodeId, Role};
+use crate::base::{CollectMap, NodeId, Role};
 use crate::cluster::model::{MasterInfo, Member, MemberState};
 use crate::cluster::raft::{ProposeError, RaftGroup, RaftPeer};
 
@@ -62,7 +62,7 @@ impl Members {
             .iter()
             .chain(&status.learners)
             .map(|(node, info)| (*node, info))
-            .collect();
+            .collect_map();
         let own = self.link.node.map(|node| {
             (
                 node,

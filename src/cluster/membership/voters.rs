@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::NodeId;
+use crate::base::{NodeId, OrderBy};
 
 /// The maximum number of voters.
 pub const MAX_VOTERS: usize = 5;
@@ -67,7 +67,7 @@ pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
         .filter(|m| m.votes && m.gone.is_some())
         .collect();
     // Unreachable voters first: replacing one lets the cluster survive another failure.
-    departing.sort_by_key(|m| (m.live, m.node));
+    departing.order_by_key(|m| (m.live, m.node));
     for master in departing {
         if spare.is_empty() && master.gone == Some(VoteLoss::Replaceable) {
             continue;

@@ -12,7 +12,7 @@ use super::{
     view::{MemberStatus, ShownState},
 };
 use crate::base::{
-    Cid, PeerId, Role,
+    Cid, OrderBy, PeerId, Role,
     units::{format_size, plural},
 };
 
@@ -422,7 +422,7 @@ impl Alerts {
     /// The open alerts, the oldest first.
     pub fn open(&self) -> Vec<Alert> {
         let mut alerts: Vec<Alert> = self.open.values().cloned().collect();
-        alerts.sort_by_key(|alert| alert.since_ms);
+        alerts.order_by_key(|alert| alert.since_ms);
         alerts
     }
 }

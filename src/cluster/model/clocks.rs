@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{PeerId, time};
+use crate::base::{CollectMap, PeerId, time};
 
 /// Largest difference from the cluster's clock at which a node still uses its own clock, in
 /// milliseconds.
@@ -99,7 +99,7 @@ impl Clocks {
                     known.get(&peer).copied().unwrap_or(MasterClock::Unheard),
                 )
             })
-            .collect();
+            .collect_map();
     }
 
     /// Records a master's clocks; `None` when its version reports none.

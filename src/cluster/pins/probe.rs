@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::future::join_all;
 
 use super::replicas::Root;
-use crate::base::{Cid, PeerId, random};
+use crate::base::{Cid, OrderBy, PeerId, random};
 use crate::cluster::link::{
     Link, RpcRequest, RpcResponse,
     pin_messages::{CopiesRequest, CopiesResponse, PAGE},
@@ -36,7 +36,7 @@ pub(super) async fn find(link: Arc<Link>, pins: Vec<(PinId, Root)>) -> Vec<(PinI
     others.retain(|info| {
         !sources.contains(&info.peer) && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_3)
     });
-    others.sort_by_cached_key(|_| random::u64());
+    others.order_by_key(|_| random::u64());
     let peers = sources
         .into_iter()
         .chain(others.into_iter().map(|info| info.peer))

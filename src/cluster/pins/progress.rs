@@ -20,7 +20,7 @@ use super::{
     planner::FreeSpace,
     reports::{Reports, complete_version},
 };
-use crate::base::NodeId;
+use crate::base::{NodeId, OrderBy};
 use crate::cluster::link::{
     catalog_messages::Site,
     pin_messages::{CopyFailure, HeldGroups, ReplicaReport},
@@ -164,7 +164,7 @@ impl Progress {
         // Readers use binary searches.
         report.missing.sort_unstable();
         report.failed.sort_unstable();
-        report.groups.sort_unstable_by_key(|held| held.group);
+        report.groups.order_by_key(|held| held.group);
 
         let mut reporters = self.reporters.lock();
         let reporter = reporters.entry(node).or_default();

@@ -9,7 +9,7 @@ use super::{
     reports::complete_version,
     status::{only_pins, pin_with, state_of},
 };
-use crate::base::{Cid, Kind, NodeId, PeerId, Role};
+use crate::base::{Cid, Kind, NodeId, OrderBy, PeerId, Role};
 use crate::cluster::link::{
     LOG_TIMEOUT, Response, RpcResponse,
     pin_messages::{HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport, ReplicaState},
@@ -175,7 +175,7 @@ async fn propose_changes(
     id: [u8; 16],
     mut changes: Vec<PinChange>,
 ) -> Result<Reply, ClusterError> {
-    changes.sort_by_key(
+    changes.order_by_key(
         |(PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id })| {
             *id
         },

@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use crate::base::NodeId;
+use crate::base::{CollectMap, NodeId};
 use crate::cluster::link::catalog_messages::Site;
 use crate::cluster::state::rows::Table;
 
@@ -30,7 +30,7 @@ impl Sites {
     pub fn by_node(rows: BTreeMap<String, Site>) -> BTreeMap<NodeId, Site> {
         rows.into_iter()
             .filter_map(|(key, site)| Some((Sites::node_of(&key)?, site)))
-            .collect()
+            .collect_map()
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     roster::{Members, Roster},
 };
 use crate::base::{
-    PeerId,
+    CollectMap, PeerId,
     retry::{self, Retry},
     time,
 };
@@ -101,7 +101,7 @@ fn read(feed: &RosterFeed, state: &State, outdated: &[PeerId]) -> Result<Roster,
         .members()?
         .into_iter()
         .map(|member| (member.peer, None))
-        .collect();
+        .collect_map();
 
     for (peer, expires_ms) in feed.seen_leechers() {
         if !state.is_member(&peer) && leechers::removed_at(state, &peer)?.is_none() {

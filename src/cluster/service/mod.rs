@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
 use super::{
@@ -181,119 +182,121 @@ pub(crate) async fn found(
 
 /// Starts the services of a member's role. On masters it returns when Raft runs; the founder also
 /// proposes the founding command if the log does not have it.
-pub(crate) async fn start(
+pub(crate) fn start(
     parts: &Dependencies,
     file: MemberFile,
-) -> Result<Arc<Services>, ClusterError> {
-    let tasks = parts.tasks.child();
-    let me = parts.net.local_peer();
-    let others = file.masters.iter().map(|m| m.peer);
-    parts
-        .clock
-        .begin(file.role == Role::Master, others.filter(|peer| *peer != me));
+) -> BoxFuture<'_, Result<Arc<Services>, ClusterError>> {
+    Box::pin(async move {
+        let tasks = parts.tasks.child();
+        let me = parts.net.local_peer();
+        let others = file.masters.iter().map(|m| m.peer);
+        parts
+            .clock
+            .begin(file.role == Role::Master, others.filter(|peer| *peer != me));
 
-    let mut clock_requests = None;
-    let mut master = None;
-    if file.role == Role::Master {
-        clock_requests = Some(clock::accept(&parts.net));
-        master = Some(start_raft(parts, &file, &tasks).await?);
-    }
-
-    let (leader_task, inbox) = mpsc::channel(leader::INBOX_SIZE);
-    let services = Services::new(
-        parts,
-        Link::new(parts, tasks.clone(), file, master),
-        leader_task,
-    );
-    let Services {
-        link,
-        roster,
-        values,
-        replicator,
-        submitter,
-        worker,
-        master,
-        ..
-    } = &*services;
-
-    tasks.spawn("cluster rpc server", server::run(link.clone()));
-    tasks.spawn(
-        "cluster connections",
-        connections::dial_masters(link.clone()),
-    );
-    tasks.spawn("clock comparison", clock::compare(link.clone()));
-    tasks.spawn("roster", privacy::follower::run(roster.clone()));
-    submitter.start();
-    tasks.spawn("task specs", intake::specs(submitter.clone()));
-    tasks.spawn("task receipts", intake::receipts(submitter.clone()));
-
-    if let Some((master, clock_requests)) = master.as_ref().zip(clock_requests) {
-        tasks.spawn(
-            "leader",
-            leader::run(master.tasks.clone(), submitter.clone(), inbox),
-        );
-        tasks.spawn("duties of the leader", lead(master.clone(), roster.clone()));
-        tasks.spawn("roster server", privacy::server::run(roster.clone()));
-        tasks.spawn("list of leechers", contacts::run(link.clone()));
-        tasks.spawn("durations of tasks", master.clone().time_tasks());
-        tasks.spawn("settings of members", members::follow_log(values.clone()));
-        tasks.spawn(
-            "placement of pins",
-            pins::groups::follower::follow_log(master.pins.clone()),
-        );
-        tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
-        tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
-        tasks.spawn(
-            "changes of tasks",
-            super::tasks::server::follow_log(master.tasks.clone()),
-        );
-
-        tasks.spawn("pipelined rpc server", pipeline::serve(link.clone()));
-        tasks.spawn("sessions", session::server::run(master.tasks.clone()));
-        tasks.spawn("relay server", relay::serve(link.clone()));
-        tasks.spawn("clock server", clock::serve(link.clone(), clock_requests));
-        tasks.spawn(
-            "masters' addresses",
-            connections::save_addresses(link.clone()),
-        );
-
-        if let Err(e) = found_log(link).await {
-            tasks.stop();
-            return Err(e);
+        let mut clock_requests = None;
+        let mut master = None;
+        if file.role == Role::Master {
+            clock_requests = Some(clock::accept(&parts.net));
+            master = Some(start_raft(parts, &file, &tasks).await?);
         }
 
-        tasks.spawn(
-            "announcement of elections",
-            elections::announce(link.clone()),
+        let (leader_task, inbox) = mpsc::channel(leader::INBOX_SIZE);
+        let services = Services::new(
+            parts,
+            Link::new(parts, tasks.clone(), file, master),
+            leader_task,
         );
-        tasks.spawn("master heartbeats", connections::heartbeats(link.clone()));
-        tasks.spawn(
-            "announcement of this master",
-            discovery::announce(link.clone()),
-        );
-    } else {
-        tasks.spawn("membership refresh", connections::refresh(link.clone()));
-        tasks.spawn("inquiry after elections", elections::inquire(link.clone()));
-        tasks.spawn("search for masters", discovery::look(link.clone()));
-        tasks.spawn("introductions", introduction::run(link.clone()));
-        tasks.spawn("connections to workers", introduction::widen(link.clone()));
-    }
+        let Services {
+            link,
+            roster,
+            values,
+            replicator,
+            submitter,
+            worker,
+            master,
+            ..
+        } = &*services;
 
-    tasks.spawn("the cluster's settings", members::follow(values.clone()));
-    // Masters run tasks while no worker is available.
-    if link.role != Role::Leecher {
-        tasks.spawn("worker session", session::client::run(worker.clone()));
-        tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
-        tasks.spawn("gaps in privacy", roster.clone().report_gaps());
-        tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
+        tasks.spawn("cluster rpc server", server::run(link.clone()));
         tasks.spawn(
-            "problems of tiers",
-            super::health::tiers::report(link.clone()),
+            "cluster connections",
+            connections::dial_masters(link.clone()),
         );
-    }
+        tasks.spawn("clock comparison", clock::compare(link.clone()));
+        tasks.spawn("roster", privacy::follower::run(roster.clone()));
+        submitter.start();
+        tasks.spawn("task specs", intake::specs(submitter.clone()));
+        tasks.spawn("task receipts", intake::receipts(submitter.clone()));
 
-    info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
-    Ok(services)
+        if let Some((master, clock_requests)) = master.as_ref().zip(clock_requests) {
+            tasks.spawn(
+                "leader",
+                leader::run(master.tasks.clone(), submitter.clone(), inbox),
+            );
+            tasks.spawn("duties of the leader", lead(master.clone(), roster.clone()));
+            tasks.spawn("roster server", privacy::server::run(roster.clone()));
+            tasks.spawn("list of leechers", contacts::run(link.clone()));
+            tasks.spawn("durations of tasks", master.clone().time_tasks());
+            tasks.spawn("settings of members", members::follow_log(values.clone()));
+            tasks.spawn(
+                "placement of pins",
+                pins::groups::follower::follow_log(master.pins.clone()),
+            );
+            tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
+            tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
+            tasks.spawn(
+                "changes of tasks",
+                super::tasks::server::follow_log(master.tasks.clone()),
+            );
+
+            tasks.spawn("pipelined rpc server", pipeline::serve(link.clone()));
+            tasks.spawn("sessions", session::server::run(master.tasks.clone()));
+            tasks.spawn("relay server", relay::serve(link.clone()));
+            tasks.spawn("clock server", clock::serve(link.clone(), clock_requests));
+            tasks.spawn(
+                "masters' addresses",
+                connections::save_addresses(link.clone()),
+            );
+
+            if let Err(e) = found_log(link).await {
+                tasks.stop();
+                return Err(e);
+            }
+
+            tasks.spawn(
+                "announcement of elections",
+                elections::announce(link.clone()),
+            );
+            tasks.spawn("master heartbeats", connections::heartbeats(link.clone()));
+            tasks.spawn(
+                "announcement of this master",
+                discovery::announce(link.clone()),
+            );
+        } else {
+            tasks.spawn("membership refresh", connections::refresh(link.clone()));
+            tasks.spawn("inquiry after elections", elections::inquire(link.clone()));
+            tasks.spawn("search for masters", discovery::look(link.clone()));
+            tasks.spawn("introductions", introduction::run(link.clone()));
+            tasks.spawn("connections to workers", introduction::widen(link.clone()));
+        }
+
+        tasks.spawn("the cluster's settings", members::follow(values.clone()));
+        // Masters run tasks while no worker is available.
+        if link.role != Role::Leecher {
+            tasks.spawn("worker session", session::client::run(worker.clone()));
+            tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
+            tasks.spawn("gaps in privacy", roster.clone().report_gaps());
+            tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
+            tasks.spawn(
+                "problems of tiers",
+                super::health::tiers::report(link.clone()),
+            );
+        }
+
+        info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
+        Ok(services)
+    })
 }
 
 /// Runs the features' duties whenever this master leads.

@@ -8,7 +8,7 @@ use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 use super::{KEY, feed::ValueFeed, own_keys, read};
 use crate::base::{
-    HasKind, Role,
+    CollectMap, HasKind, Role,
     retry::{self, Retry},
 };
 use crate::cluster::link::{RpcRequest, RpcResponse};
@@ -139,7 +139,7 @@ fn values(state: &State) -> Result<MemberValues, StateError> {
         .filter(|(name, _)| !own_keys().any(|key| key.name == name));
     Ok(MemberValues {
         revision: document.revision,
-        values: member_values.collect(),
+        values: member_values.collect_map(),
     })
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{StateError, StateRead, StateReader, rows::Table};
-use crate::base::{PeerId, Role, id_text};
+use crate::base::{CollectMap, PeerId, Role, id_text};
 
 /// The longest member name, in bytes: the limit of a DNS label.
 pub const MAX_NAME: usize = 63;
@@ -96,6 +96,6 @@ impl<R: StateRead> StateReader<R> {
         Ok(rows
             .into_iter()
             .filter_map(|(peer, facts)| Some((id_text::decode(&peer).ok()?, facts)))
-            .collect())
+            .collect_map())
     }
 }

@@ -15,7 +15,7 @@ use super::{
     settings::{Document, History, Settings},
     view::StateRead,
 };
-use crate::base::{PeerId, id_text};
+use crate::base::{OrderBy, PeerId, id_text};
 
 /// A legacy string as it is sent to members: its name, its text, and the log index that set it.
 pub type LogValue = (String, String, u64);
@@ -87,7 +87,7 @@ pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> 
 
     Ok(if name.starts_with(Tokens::NAME) {
         let mut tokens = Vec::from_iter(Tokens::decode(rows)?.into_values());
-        tokens.sort_by_key(|token| (token.revoked, token.created_ms));
+        tokens.order_by_key(|token| (token.revoked, token.created_ms));
         (0..=tokens.partition_point(|token| !token.revoked))
             .find_map(|at| fitting(serde_json::to_string(&tokens[at..])))
     } else if name.starts_with(RemovedLeechers::NAME) {

@@ -79,8 +79,12 @@ pub trait Table: Sized {
         let own = rows
             .iter()
             .filter_map(|row| row.path.strip_prefix(&prefix).zip(row.value.as_ref()));
-        own.map(|(key, value)| Ok((key.into(), records::decode(Self::NAME, value)?)))
-            .collect()
+
+        let mut decoded = BTreeMap::new();
+        for (key, value) in own {
+            decoded.insert(key.into(), records::decode(Self::NAME, value)?);
+        }
+        Ok(decoded)
     }
 }
 

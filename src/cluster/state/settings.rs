@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{command::MAX_TEXT_BYTES, group::Copies, rows::Table};
-use crate::base::NodeId;
+use crate::base::{CollectMap, NodeId};
 
 /// The limit of open proposals.
 const MAX_PROPOSALS: usize = 8;
@@ -176,7 +176,7 @@ impl Document {
         let before = after
             .keys()
             .map(|key| (key.clone(), self.value(key)))
-            .collect();
+            .collect_map();
         self.revision += 1;
         for (key, value) in &after {
             match value {

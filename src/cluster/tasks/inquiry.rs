@@ -5,7 +5,7 @@ use std::{cmp::Reverse, time::Duration};
 use futures::{StreamExt, stream};
 
 use super::{TaskServer, Worker, leader::LeaderMsg};
-use crate::base::{PeerId, Role, time};
+use crate::base::{OrderBy, PeerId, Role, time};
 use crate::cluster::link::{
     Link, Response, RpcRequest, RpcResponse, unexpected,
     worker_messages::{MAX_SIZES, WorkerRequest, WorkerResponse},
@@ -188,6 +188,6 @@ async fn handler_versions(
         }
     }
 
-    versions.sort_by_key(|handler| Reverse((handler.slots, handler.version.clone())));
+    versions.order_by_key(|handler| Reverse((handler.slots, handler.version.clone())));
     Ok(versions)
 }

@@ -32,6 +32,7 @@ pub mod latencies;
 #[macro_use]
 #[doc(hidden)]
 pub mod log;
+mod ordering;
 #[doc(hidden)]
 pub mod pace;
 #[doc(hidden)]
@@ -57,7 +58,9 @@ pub use cid::{Cid, CidError, Codec, Hash};
 pub use error::{HasKind, Kind};
 pub use frame::FrameError;
 pub use ids::{Keypair, Multiaddr, NodeId, PeerId};
+#[doc(hidden)]
+pub use ordering::{CollectMap, OrderBy};
 pub use role::Role;
 pub use tasks::Tasks;
 #[doc(hidden)]
-pub use tasks::{alongside, spawn_blocking};
+pub use tasks::{Blocking, alongside, spawn_blocking};

@@ -1,9 +1,16 @@
 //! Supervised background tasks, which are cancelled and awaited as a group.
 
-use std::{future::Future, time::Duration};
+use std::{
+    any::Any,
+    future::Future,
+    marker::PhantomData,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::TaskTracker,
@@ -11,14 +18,41 @@ use tokio_util::{
 
 use super::heavy::Metered;
 
-/// Runs `work` on a thread that may block. The closure is boxed, so that tokio's generic code is
-/// compiled once per result type instead of once per caller.
-pub fn spawn_blocking<R: Send + 'static>(
-    work: impl FnOnce() -> R + Send + 'static,
-) -> JoinHandle<R> {
-    let work: Box<dyn FnOnce() -> R + Send> = Box::new(work);
+type AnyResult = Box<dyn Any + Send>;
+
+/// Runs `work` on a thread that may block. The closure and its result are boxed, so that tokio's
+/// generic code is compiled once.
+pub fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Blocking<R> {
+    Blocking {
+        task: spawn_boxed(Box::new(|| Box::new(work()))),
+        result: PhantomData,
+    }
+}
+
+fn spawn_boxed(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
     #[allow(clippy::disallowed_methods)]
     tokio::task::spawn_blocking(work)
+}
+
+/// The result of [`spawn_blocking`]. The work goes on when this is dropped.
+pub struct Blocking<R> {
+    task: JoinHandle<AnyResult>,
+    result: PhantomData<fn() -> R>,
+}
+
+impl<R> Blocking<R> {
+    pub fn is_finished(&self) -> bool {
+        self.task.is_finished()
+    }
+}
+
+impl<R: 'static> Future for Blocking<R> {
+    type Output = Result<R, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = ready!(Pin::new(&mut self.task).poll(context))?;
+        Poll::Ready(Ok(*result.downcast().expect("the work returns an `R`")))
+    }
 }
 
 /// A group of background tasks that are stopped together. Cheap to clone; clones share the group.

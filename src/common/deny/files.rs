@@ -9,6 +9,7 @@ use std::{
 };
 
 use super::list::List;
+use crate::base::OrderBy;
 
 /// The metadata by which a change to a file is detected.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -133,7 +134,7 @@ pub(super) fn scan(folders: &[PathBuf], known: &[ListFile]) -> Vec<ListFile> {
         }
     }
 
-    files.sort_by(|a, b| a.path.file_name().cmp(&b.path.file_name()));
+    files.order_by(|a, b| a.path.file_name().cmp(&b.path.file_name()));
     files
 }
 

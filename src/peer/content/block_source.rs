@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, stream, stream::BoxStream};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -375,34 +375,42 @@ impl BlockSource {
     }
 
     /// Fetches a block that is not stored.
-    async fn fetch(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
-        if cid == empty_dir().cid() {
-            return Ok(empty_dir().data().clone());
-        }
-        let Some(exchange) = &self.exchange else {
-            return Err(ContentError::NotFoundOffline {
-                cid: Box::new(*cid),
-            });
-        };
-
-        let bytes = match &self.member {
-            Some(member) => Box::pin(self.fetch_as_member(member, exchange, cid, declared)).await?,
-            None => {
-                self.release_ahead(cid).await;
-                // A repair has to store its block.
-                self.blocks.transit().remove(cid);
-                let bytes = self
-                    .receive(self.main_session(exchange), cid, declared)
-                    .await?;
-                self.list_root().await;
-                bytes
+    fn fetch<'a>(
+        &'a self,
+        cid: &'a Cid,
+        declared: Option<u64>,
+    ) -> BoxFuture<'a, Result<Bytes, ContentError>> {
+        Box::pin(async move {
+            if cid == empty_dir().cid() {
+                return Ok(empty_dir().data().clone());
             }
-        };
+            let Some(exchange) = &self.exchange else {
+                return Err(ContentError::NotFoundOffline {
+                    cid: Box::new(*cid),
+                });
+            };
 
-        if let Some(limit) = &self.fetch_limit {
-            limit.charge(bytes.len() as u64)?;
-        }
-        Ok(bytes)
+            let bytes = match &self.member {
+                Some(member) => {
+                    Box::pin(self.fetch_as_member(member, exchange, cid, declared)).await?
+                }
+                None => {
+                    self.release_ahead(cid).await;
+                    // A repair has to store its block.
+                    self.blocks.transit().remove(cid);
+                    let bytes = self
+                        .receive(self.main_session(exchange), cid, declared)
+                        .await?;
+                    self.list_root().await;
+                    bytes
+                }
+            };
+
+            if let Some(limit) = &self.fetch_limit {
+                limit.charge(bytes.len() as u64)?;
+            }
+            Ok(bytes)
+        })
     }
 
     /// Lists the root before its block is stored, if it is to be reclaimed.

@@ -7,7 +7,7 @@ use super::{
     read::{MAX_ENTRIES, list},
 };
 use crate::{
-    base::Cid,
+    base::{Cid, OrderBy},
     dag::{DagError, ImportParams, dir::DirBuilder, hamt::HamtBuilder, read::DirEntry},
 };
 
@@ -29,7 +29,7 @@ impl Content {
             .into());
         }
 
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.order_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

@@ -12,7 +12,7 @@ use super::{
     read::{MAX_ENTRIES, list},
 };
 use crate::{
-    base::{Cid, Codec, HasKind, Kind},
+    base::{Cid, Codec, HasKind, Kind, OrderBy},
     dag::{
         self, DagError, DagPath, pb,
         pb::PbNode,
@@ -99,7 +99,7 @@ impl Content {
 
         // Links without a name are chunks of a file.
         all.retain(|entry| !entry.name.is_empty());
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.order_by(|a, b| a.name.cmp(&b.name));
         Ok(all)
     }
 

@@ -12,7 +12,6 @@ use futures::{
     Stream, StreamExt, TryStreamExt,
     stream::{self, BoxStream, FuturesUnordered},
 };
-use tokio::task::JoinHandle;
 
 use super::{
     Content, ContentError, PinEntry, PinFilter, PinType,
@@ -23,7 +22,7 @@ use super::{
     throttle::CHUNK_BYTES,
 };
 use crate::{
-    base::Cid,
+    base::{Blocking, Cid},
     store::{
         Pin, PinKind, StoreError,
         blocks::AddGuard,
@@ -399,7 +398,7 @@ impl Content {
             let pins = pins.clone();
             crate::base::spawn_blocking(move || pins.list(after.as_ref(), PAGE_SIZE))
         };
-        let pin_pages = stream::try_unfold(None, move |next_page: Option<JoinHandle<_>>| {
+        let pin_pages = stream::try_unfold(None, move |next_page: Option<Blocking<_>>| {
             let read = read.clone();
             async move {
                 let page = next_page

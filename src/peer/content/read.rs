@@ -18,7 +18,7 @@ use super::{
     prefetch::Follow,
 };
 use crate::{
-    base::{Cid, HasKind, Kind},
+    base::{Cid, HasKind, Kind, OrderBy},
     dag::{
         DagError, DagPath,
         hamt::{Shard, Slot, look},
@@ -207,7 +207,7 @@ pub(super) async fn node(
         list.push(entry);
     }
 
-    list.sort_by(|a: &DirEntry, b| a.name.cmp(&b.name));
+    list.order_by(|a: &DirEntry, b| a.name.cmp(&b.name));
     Ok(UnixFsNode::Directory(list))
 }
 

@@ -10,7 +10,10 @@ use super::{
     store::Store,
     tables,
 };
-use crate::{base::heavy, store::Kv};
+use crate::{
+    base::{OrderBy, heavy},
+    store::Kv,
+};
 
 /// Up to this many candidates of a segment are simply read: narrowing them by a further index would
 /// cost more.
@@ -130,7 +133,7 @@ fn sort_and_truncate(entries: &mut Vec<Entry>, order: Order, limit: usize) {
     let mut seen = HashSet::with_capacity(entries.len());
     entries.retain(|entry| seen.insert((entry.cid, entry.author)));
 
-    entries.sort_by_cached_key(|entry| {
+    entries.order_by_key(|entry| {
         let record = entry.record.as_ref();
         let name = record
             .filter(|_| order == Order::Name)

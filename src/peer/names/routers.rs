@@ -113,25 +113,27 @@ impl Routers {
     }
 
     /// Sends a record to all routers at once.
-    pub async fn put(&self, name: PeerId, record: &Record) -> Copies {
-        let key = dht_key(name);
-        let mut puts = Vec::new();
-        for router in &self.delegated {
-            puts.push(timeout(
+    pub fn put<'a>(&'a self, name: PeerId, record: &'a Record) -> BoxFuture<'a, Copies> {
+        Box::pin(async move {
+            let key = dht_key(name);
+            let mut puts = Vec::new();
+            for router in &self.delegated {
+                puts.push(timeout(
+                    ROUTING_TIMEOUT,
+                    router.put(name, record.bytes().clone()),
+                ));
+            }
+            let dht = timeout(
                 ROUTING_TIMEOUT,
-                router.put(name, record.bytes().clone()),
-            ));
-        }
-        let dht = timeout(
-            ROUTING_TIMEOUT,
-            self.dht.put_value(&key, record.bytes().to_vec()),
-        );
+                self.dht.put_value(&key, record.bytes().to_vec()),
+            );
 
-        let (dht, routers) = tokio::join!(dht, join_all(puts));
-        Copies {
-            dht_servers: dht.ok().and_then(Result::ok).unwrap_or(0),
-            routers: routers.into_iter().flatten().sum(),
-        }
+            let (dht, routers) = tokio::join!(dht, join_all(puts));
+            Copies {
+                dht_servers: dht.ok().and_then(Result::ok).unwrap_or(0),
+                routers: routers.into_iter().flatten().sum(),
+            }
+        })
     }
 
     /// Describes where a lookup searches, for an error message.

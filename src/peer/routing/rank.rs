@@ -3,7 +3,7 @@
 
 #[allow(deprecated)]
 pub use super::compat::Standing;
-use crate::base::PeerId;
+use crate::base::{OrderBy, PeerId};
 
 /// The properties that [`rank`] compares.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -16,7 +16,7 @@ pub struct PeerStatus {
 
 /// Sorts `peers`, best first.
 pub fn rank(peers: &mut [PeerId], status: impl Fn(&PeerId) -> PeerStatus) {
-    peers.sort_by_cached_key(|p| {
+    peers.order_by_key(|p| {
         let s = status(p);
         // Scores are in [0, 1] and need no more precision than a millionth.
         let value = (s.value.clamp(0.0, 1.0) * 1e6) as u32;

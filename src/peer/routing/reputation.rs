@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 #[allow(deprecated)]
 pub use super::compat::{Book, Deed};
-use crate::base::{PeerId, backoff::Backoff, cbor, time};
+use crate::base::{OrderBy, PeerId, backoff::Backoff, cbor, time};
 
 /// Maximum number of peers with a record. Records with the least evidence are evicted first.
 pub const MAX_PEERS: usize = 8192;
@@ -433,7 +433,7 @@ impl ReputationTable {
             .iter()
             .map(|(peer, record)| (*peer, record.score(now_ms)))
             .collect();
-        all.sort_by(|a, b| b.1.value.total_cmp(&a.1.value).then_with(|| a.0.cmp(&b.0)));
+        all.order_by(|a, b| b.1.value.total_cmp(&a.1.value).then_with(|| a.0.cmp(&b.0)));
         all
     }
 
@@ -471,7 +471,7 @@ impl ReputationTable {
             .iter()
             .map(|(peer, record)| (record.weight(now_ms), *peer))
             .collect();
-        weights.sort_by(|a, b| a.0.total_cmp(&b.0));
+        weights.order_by(|a, b| a.0.total_cmp(&b.0));
 
         for (_, peer) in weights.into_iter().take(MAX_PEERS / 16) {
             self.peers.remove(&peer);

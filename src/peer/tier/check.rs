@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ use super::{
     objects::{Listing, ObjectInfo, unless_damaged},
 };
 use crate::{
-    base::{Cid, HasKind, Kind, random, spawn_blocking, units::plural},
+    base::{Cid, HasKind, Kind, OrderBy, random, spawn_blocking, units::plural},
     store::{StoreError, blocks::Stub},
 };
 
@@ -122,25 +123,27 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    async fn run(&mut self) -> Result<()> {
-        // The catalog is read first, because the listing may lack a pack that is completed
-        // meanwhile.
-        let packs = BTreeMap::from_iter(self.tiers.catalog.complete_packs(self.bucket));
-        let listing = self.bucket.objects(&self.bucket.folder).await?;
-        self.report.packs += packs.len() as u64;
+    fn run(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            // The catalog is read first, because the listing may lack a pack that is completed
+            // meanwhile.
+            let packs = BTreeMap::from_iter(self.tiers.catalog.complete_packs(self.bucket));
+            let listing = self.bucket.objects(&self.bucket.folder).await?;
+            self.report.packs += packs.len() as u64;
 
-        self.find_missing(&packs, &listing).await?;
-        self.check_owner_and_list(&listing).await?;
-        self.find_frozen(&packs, &listing).await?;
-        self.learn_etags(&packs, &listing).await?;
+            self.find_missing(&packs, &listing).await?;
+            self.check_owner_and_list(&listing).await?;
+            self.find_frozen(&packs, &listing).await?;
+            self.learn_etags(&packs, &listing).await?;
 
-        let mut to_read = self.review_suspects(&packs, &listing).await?;
-        to_read.extend(self.sample(&packs));
-        self.read_packs(to_read, &listing).await?;
+            let mut to_read = self.review_suspects(&packs, &listing).await?;
+            to_read.extend(self.sample(&packs));
+            self.read_packs(to_read, &listing).await?;
 
-        let deleted = self.delete_replaced().await;
-        self.report.obstacles.extend(deleted.err());
-        Ok(())
+            let deleted = self.delete_replaced().await;
+            self.report.obstacles.extend(deleted.err());
+            Ok(())
+        })
     }
 
     fn is_marked_damaged(&self, pack: u64) -> bool {
@@ -202,7 +205,7 @@ impl Check<'_> {
             .copied()
             .filter(|id| !self.is_marked_damaged(*id))
             .collect();
-        unmarked.sort_by_cached_key(|id| {
+        unmarked.order_by_key(|id| {
             listing
                 .get(&car_name(*id))
                 .map(|found| (is_small(found), found.modified_ms))
@@ -325,7 +328,7 @@ impl Check<'_> {
                 suspects.push((*id, pack));
             }
         }
-        suspects.sort_by_cached_key(|_| random::u64());
+        suspects.order_by_key(|_| random::u64());
 
         let mut to_read = HashSet::new();
         let mut returned = HashSet::new();
@@ -372,7 +375,7 @@ impl Check<'_> {
             .copied()
             .filter(|id| !self.is_marked_damaged(*id))
             .collect();
-        unmarked.sort_by_cached_key(|_| random::u64());
+        unmarked.order_by_key(|_| random::u64());
         unmarked.truncate((unmarked.len() as f64 * self.read_percent() / 100.0).ceil() as usize);
         unmarked
     }

@@ -14,7 +14,7 @@ use super::{
     failure,
     format::PROBE,
 };
-use crate::base::{HasKind, Kind};
+use crate::base::{CollectMap, HasKind, Kind};
 
 /// The metadata of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Bucket {
         Ok(objects
             .iter()
             .filter_map(|meta| Some((meta.location.filename()?.to_owned(), meta.into())))
-            .collect())
+            .collect_map())
     }
 
     /// Reads the first byte of an object. Unlike HEAD and a listing, that fails for a frozen

@@ -19,7 +19,7 @@ use super::{
     format::{self, IndexPlace, NewPack, car_name},
 };
 use crate::{
-    base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES, random},
+    base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES, OrderBy, random},
     store::blocks::{Amount, ArchivedBlock},
 };
 
@@ -267,7 +267,7 @@ impl Tiers {
 
         // In random order, so that an object that the server keeps locked does not always block the
         // others.
-        incomplete.sort_by_cached_key(|_| random::u64());
+        incomplete.order_by_key(|_| random::u64());
         self.advance(bucket).await?;
         for (id, pack) in incomplete {
             bucket.delete(&pack.index.name(id)).await?;

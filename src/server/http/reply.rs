@@ -55,11 +55,20 @@ pub fn takes_trailers(headers: &HeaderMap) -> bool {
 pub async fn stream<S>(
     content: StreamType,
     trailers: bool,
-    mut items: S,
+    items: S,
 ) -> Result<Response<Body>, HttpError>
 where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
 {
+    boxed_stream(content, trailers, items.boxed()).await
+}
+
+/// Not generic, so that it is compiled once and not for every route.
+async fn boxed_stream(
+    content: StreamType,
+    trailers: bool,
+    mut items: stream::BoxStream<'static, Result<Bytes, HttpError>>,
+) -> Result<Response<Body>, HttpError> {
     let first = match items.next().await {
         Some(Ok(first)) => Some(Ok(first)),
         Some(Err(error)) => return Err(error),

@@ -16,7 +16,7 @@ use super::{
     value::Value,
 };
 use crate::{
-    base::{PeerId, id_text},
+    base::{OrderBy, PeerId, id_text},
     cluster::settings::members::MemberValues,
 };
 
@@ -326,7 +326,7 @@ impl Settings {
     /// All assignments, in the order of [`KEYS`].
     fn sorted_assignments(&self) -> Vec<&Assignment> {
         let mut sorted: Vec<_> = self.assignments.iter().collect();
-        sorted.sort_by_key(|assignment| assignment.index);
+        sorted.order_by_key(|assignment| assignment.index);
         sorted
     }
 

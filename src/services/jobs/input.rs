@@ -13,7 +13,7 @@ use super::{
     tree::{MAX_ENTRIES, MAX_PATH_BYTES, too_large},
 };
 use crate::{
-    base::{Cid, Codec},
+    base::{Cid, Codec, OrderBy},
     content::ContentError,
     dag::{dir::printable, read::DirEntry},
     work::Registry,
@@ -277,7 +277,7 @@ async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64) -> Result<Vec<D
         }
 
         if level.is_empty() {
-            found.sort_by(|a, b| a.name.cmp(&b.name));
+            found.order_by(|a, b| a.name.cmp(&b.name));
             return Ok(found);
         }
     }

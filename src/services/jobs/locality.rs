@@ -10,7 +10,7 @@ use std::{
 
 use super::{Jobs, input::Input, spec::Plan};
 use crate::{
-    base::{Cid, heavy},
+    base::{Cid, OrderBy, heavy},
     dag::{hamt::hash_name, read::DirEntry},
 };
 
@@ -65,9 +65,9 @@ impl Locality {
         let mut placed = Vec::from_iter(self.parts.drain(..).zip(entries.drain(..)));
         if is_reused {
             // Unlike the parts, this order stays the same when other files change.
-            placed.sort_by_cached_key(|(_, entry)| shard_order(&entry.name));
+            placed.order_by_key(|(_, entry)| shard_order(&entry.name));
         } else {
-            placed.sort_by_key(|(part, _)| *part);
+            placed.order_by_key(|(part, _)| *part);
         }
         (self.parts, *entries) = placed.into_iter().unzip();
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -261,52 +261,54 @@ impl Jobs {
 
 impl Run<'_> {
     /// Runs the stages. If a task fails, the stages that depend on its stage are skipped.
-    pub async fn stages(&self) -> Result<JobOutput, Error> {
-        self.progress
-            .send_replace(self.plans.iter().map(JobStage::pending).collect());
-        let mut output = JobOutput::default();
-        let mut running = FuturesUnordered::new();
+    pub fn stages(&self) -> BoxFuture<'_, Result<JobOutput, Error>> {
+        Box::pin(async move {
+            self.progress
+                .send_replace(self.plans.iter().map(JobStage::pending).collect());
+            let mut output = JobOutput::default();
+            let mut running = FuturesUnordered::new();
 
-        loop {
-            self.progress.send_modify(|stages| {
-                for (number, plan) in self.plans.iter().enumerate() {
-                    let is_ready = plan
-                        .after
-                        .iter()
-                        .all(|before| stages[*before].state == JobState::Completed);
-                    if is_ready && stages[number].state == JobState::Pending {
-                        stages[number].state = JobState::Running;
-                        running.push(self.stage(number).boxed());
+            loop {
+                self.progress.send_modify(|stages| {
+                    for (number, plan) in self.plans.iter().enumerate() {
+                        let is_ready = plan
+                            .after
+                            .iter()
+                            .all(|before| stages[*before].state == JobState::Completed);
+                        if is_ready && stages[number].state == JobState::Pending {
+                            stages[number].state = JobState::Running;
+                            running.push(self.stage(number).boxed());
+                        }
                     }
-                }
-            });
+                });
 
-            let Some(Outcome { failed, notes, .. }) = running.next().await.transpose()? else {
-                break;
-            };
-            output.failed.extend(failed);
-            output.notes.extend(notes);
-        }
+                let Some(Outcome { failed, notes, .. }) = running.next().await.transpose()? else {
+                    break;
+                };
+                output.failed.extend(failed);
+                output.notes.extend(notes);
+            }
 
-        if let Some(target) = &self.job.push
-            && !output.failed.is_empty()
-        {
-            output.notes.push(format!(
-                "nothing was pushed to {target}, because tasks have failed"
-            ));
-        }
+            if let Some(target) = &self.job.push
+                && !output.failed.is_empty()
+            {
+                output.notes.push(format!(
+                    "nothing was pushed to {target}, because tasks have failed"
+                ));
+            }
 
-        output.stages = self.progress.borrow().clone();
-        for stage in &output.stages {
-            output.entries += stage.entries;
-            output.tasks += stage.tasks;
-            output.reused += stage.reused;
-        }
-        output.cid = self
-            .last_result()
-            .map(|cid| cid.to_string())
-            .unwrap_or_default();
-        Ok(output)
+            output.stages = self.progress.borrow().clone();
+            for stage in &output.stages {
+                output.entries += stage.entries;
+                output.tasks += stage.tasks;
+                output.reused += stage.reused;
+            }
+            output.cid = self
+                .last_result()
+                .map(|cid| cid.to_string())
+                .unwrap_or_default();
+            Ok(output)
+        })
     }
 
     /// The result of the last stage that has one.

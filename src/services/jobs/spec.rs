@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use crate::{
-    base::units::read_duration,
+    base::{CollectMap, units::read_duration},
     cluster::model::{Needs, handlers::SENT_KIND, needs::NEEDS, spec::MAX_KIND_BYTES},
     dag::dir::check_entry,
 };
@@ -417,11 +417,11 @@ impl Job {
             (over, _) => source(over.as_deref().unwrap_or(INPUT))?,
         };
 
-        let mut with: BTreeMap<_, _> = self
+        let mut with = self
             .with
             .iter()
             .map(|(name, path)| (name.clone(), Source::Content(path.clone())))
-            .collect();
+            .collect_map();
         for (name, text) in &stage.with {
             with.insert(name.clone(), source(text)?);
         }

@@ -7,7 +7,10 @@
 use std::collections::HashMap;
 
 use super::{Error, results::MAX_DEPTH};
-use crate::{base::Cid, dag::read::DirEntry};
+use crate::{
+    base::{Cid, OrderBy},
+    dag::read::DirEntry,
+};
 
 /// The maximum number of lines in a list, or of entries in a folder and its expanded subfolders.
 pub const MAX_ENTRIES: usize = 1_000_000;
@@ -79,7 +82,7 @@ impl Tree {
         };
         walk.folder(b"", &Location::new())?;
 
-        walk.found.files.sort_by(|a, b| a.name.cmp(&b.name));
+        walk.found.files.order_by(|a, b| a.name.cmp(&b.name));
         Ok(walk.found)
     }
 

@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 
 use super::PinningError;
 use crate::{
-    base::{random, retry, time},
+    base::{OrderBy, random, retry, time},
     cluster::{catalog::EntryId, state::StateError},
 };
 
@@ -105,7 +105,7 @@ fn due(turns: &HashMap<EntryId, Turn>, running: &HashSet<EntryId>, now: Duration
             .iter()
             .filter(|(id, turn)| turn.due <= now && !running.contains(id)),
     );
-    due.sort_unstable_by_key(|(id, turn)| (turn.due, *id));
+    due.order_by_key(|(id, turn)| (turn.due, *id));
 
     let mut queues = Queues::new();
     for (id, _) in due.into_iter().rev() {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Collection, Reference, Registry, RegistryError, Result, Version};
 use crate::{
-    base::{Cid, cid},
+    base::{Cid, OrderBy, cid},
     content::{Content, EntryKind, LsOptions},
     store::pins::same_root,
 };
@@ -175,7 +175,7 @@ async fn changed_files(
         }
     }
 
-    files.sort_by(|one, other| one.path.cmp(&other.path));
+    files.order_by(|one, other| one.path.cmp(&other.path));
     Ok((files, truncated))
 }
 

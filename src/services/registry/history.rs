@@ -11,7 +11,7 @@ use super::{
     reference::Selector,
     rows::{Item, Origin, Row, StoredRow, VersionRow},
 };
-use crate::base::{Cid, PeerId};
+use crate::base::{Cid, OrderBy, PeerId};
 
 /// The node that makes a change, and the time of the change.
 #[derive(Clone, Copy)]
@@ -56,8 +56,8 @@ impl History {
             }
         }
 
-        versions.sort_by_key(|version| Reverse((version.number, version.id)));
-        moves.sort_by_cached_key(|one| {
+        versions.order_by_key(|version| Reverse((version.number, version.id)));
+        moves.order_by_key(|one| {
             Reverse((
                 one.sequence,
                 one.created_ms,

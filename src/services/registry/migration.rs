@@ -12,7 +12,7 @@ use super::{
     table::Writer,
 };
 use crate::{
-    base::Cid,
+    base::{Cid, OrderBy},
     metadata::{Entry, Query, Record, query::MAX_LIMIT},
     store::PinKind,
 };
@@ -51,7 +51,7 @@ impl Registry {
             let is_lone = self.role()?.is_none();
             let mut entries = self.find_records(scope).await?;
             // If several members pushed the same manifest, the first one is its author.
-            entries.sort_by_key(|entry| (entry.stamp, entry.author));
+            entries.order_by_key(|entry| (entry.stamp, entry.author));
 
             let mut seen = HashSet::new();
             let mut rows = Vec::new();

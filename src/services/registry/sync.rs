@@ -18,7 +18,7 @@ use super::{
     table::{Cursor, Writer},
 };
 use crate::{
-    base::{Role, backoff::Backoff, cbor, random},
+    base::{OrderBy, Role, backoff::Backoff, cbor, random},
     cluster::{
         Cluster, ClusterError, ClusterId,
         catalog::{Entry, EntryId, Owner, USER},
@@ -363,7 +363,7 @@ impl Registry {
         writer.put(&decided).await?;
 
         // Versions come before the aliases that point to them.
-        unsent.sort_by_key(|row| matches!(row.item, Item::Move(_)));
+        unsent.order_by_key(|row| matches!(row.item, Item::Move(_)));
         Ok(unsent)
     }
 

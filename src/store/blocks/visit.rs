@@ -22,7 +22,7 @@ use super::{
     scan::{self, Window, read_at},
 };
 use crate::{
-    base::{Cid, Codec, cid::Multihash},
+    base::{Cid, Codec, OrderBy, cid::Multihash},
     store::Fault,
 };
 
@@ -193,7 +193,7 @@ pub(super) fn verify(
     }
     report
         .damaged
-        .sort_by_key(|damage| (damage.segment, damage.offset));
+        .order_by_key(|damage| (damage.segment, damage.offset));
     report
         .damaged
         .dedup_by_key(|damage| (damage.segment, damage.offset));
@@ -280,7 +280,7 @@ pub(super) fn lost(core: &Core) -> Vec<Damage> {
     all.extend(core.later_damage.lock().iter().cloned());
 
     let mut loaded: Option<(u32, HashMap<u64, Cid>)> = None;
-    all.sort_by_key(|damage| damage.segment);
+    all.order_by_key(|damage| damage.segment);
     for damage in all.iter_mut().filter(|damage| damage.cid.is_none()) {
         let known = match loaded.take() {
             Some((segment, known)) if segment == damage.segment => known,

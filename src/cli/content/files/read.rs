@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
+    base::OrderBy,
     cli::{Context, Failure, Need, json_help, output, reach},
     http::model::files::{LsEntry, MODE_DIR, MODE_SYMLINK},
 };
@@ -56,7 +57,7 @@ pub async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
     node.close().await;
 
     if !args.unsorted {
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.order_by(|a, b| a.name.cmp(&b.name));
     }
     let entry = |entry: LsEntry| {
         let is_directory = entry.kind == TYPE_DIRECTORY;

@@ -13,7 +13,7 @@ use serde::Serialize;
 use control::ControlCommand;
 
 use crate::{
-    base::{HasKind, Kind},
+    base::{CollectMap, HasKind, Kind},
     cli::{
         Context, Failure, Need,
         args::Format,
@@ -157,7 +157,7 @@ pub(super) fn with_needs(
     needs: &[String],
 ) -> BTreeMap<String, String> {
     let needs = (!needs.is_empty()).then(|| (NEEDS.to_owned(), needs.join(" ")));
-    params.into_iter().chain(needs).collect()
+    params.into_iter().chain(needs).collect_map()
 }
 
 /// Parses a `KEY=VALUE` argument.

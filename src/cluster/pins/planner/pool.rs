@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Change, Conditions, FreeSpace, HeldSubgroup, Mode, Reported, loads::Loads};
-use crate::base::NodeId;
+use crate::base::{NodeId, OrderBy};
 use crate::cluster::pins::placement::{Copies, Fitness, next_holders_by, next_holders_with};
 use crate::cluster::state::subgroup::Subgroup;
 
@@ -137,7 +137,7 @@ impl<'a> PoolPlan<'a> {
                 .least_loaded(&held.holders, 1)
                 .any(|node| self.is_worth_moving(held, *donor, node))
         });
-        donors.sort_by_key(|donor| loads.need(*donor));
+        donors.order_by_key(|donor| loads.need(*donor));
 
         let (donor, recipient, next) = donors.into_iter().rev().find_map(|donor| {
             let next = self.step(held, &self.members_for(held), Some(donor));

@@ -4,7 +4,7 @@
 //! the entry's key.
 
 use super::{Entry, EntryId, Owner, USER, copies, requests};
-use crate::base::Cid;
+use crate::base::{Cid, OrderBy};
 use crate::cluster::state::{
     Row, StateError, StateRead, StateReader,
     pins::cid_prefix,
@@ -128,7 +128,7 @@ impl Catalog<'_> {
     /// any number of those.
     pub fn keeping_jobs_last(self, root: &Cid, limit: usize) -> Result<Vec<Entry>, StateError> {
         let mut ids = self.under(&root_prefix(root), usize::MAX)?;
-        ids.sort_by_cached_key(|id| {
+        ids.order_by_key(|id| {
             let owner = Owner::parse(&id.owner);
             (owner.whole().is_some(), owner.is_job())
         });

@@ -12,7 +12,7 @@ use super::{
     records::is_catalogued,
     replacement::{already_pinned, no_such_pin},
 };
-use crate::base::{Cid, Kind};
+use crate::base::{Cid, CollectMap, Kind};
 use crate::cluster::model::PinRecord;
 use crate::cluster::state::{
     FORGET_BATCH, MAX_PINS, PinChange, Reply, StateError, apply::EntryContext, group::Group,
@@ -151,7 +151,7 @@ impl Writer<'_, '_> {
             new.created_ms = old.created_ms;
             new.name = new.name.or(old.name);
             new.record = new.record.or(old.record);
-            new.labels = old.labels.into_iter().chain(new.labels).collect();
+            new.labels = old.labels.into_iter().chain(new.labels).collect_map();
         }
 
         new.name.take_if(|name| name.is_empty());

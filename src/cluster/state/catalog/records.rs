@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Catalog, Change, Entry, EntryId, FOLLOWED, USER, Writer, spread};
-use crate::base::{Cid, Kind};
+use crate::base::{Cid, Kind, OrderBy};
 use crate::cluster::model::PinRecord;
 use crate::cluster::state::{
     HOLDS_LEVEL, MAX_PINS, PinChange, PinId, Reply, StateError, StateRead, StateReader,
@@ -26,7 +26,7 @@ impl<R: StateRead> StateReader<R> {
             pins.extend(self.pin(&id)?.map(|pin| (id, pin)));
         }
 
-        pins.sort_by_key(|(_, pin)| pin.index);
+        pins.order_by_key(|(_, pin)| pin.index);
         Ok(pins)
     }
 }

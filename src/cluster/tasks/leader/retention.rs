@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use super::leader_core::{Completion, Leader};
-use crate::base::{PeerId, random, spawn_blocking};
+use crate::base::{OrderBy, PeerId, random, spawn_blocking};
 use crate::cluster::model::{
     ClusterError, TaskId,
     alerts::{Alert, tasks_full},
@@ -78,7 +78,7 @@ fn top_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
         .copied()
         .filter(|author| counts[author] >= TOP_AUTHOR_THRESHOLD)
         .collect();
-    authors.sort_unstable_by_key(|author| std::cmp::Reverse(counts[author]));
+    authors.order_by_key(|author| std::cmp::Reverse(counts[author]));
     Ok(authors)
 }
 

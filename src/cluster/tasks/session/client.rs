@@ -12,7 +12,9 @@ use super::{
     runner::{Runner, STALL_TIMEOUT},
     server,
 };
-use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, id_text, random, retry::Retry};
+use crate::base::{
+    HasKind, Kind, OrderBy, PeerId, backoff::Backoff, frame, id_text, random, retry::Retry,
+};
 use crate::cluster::link::{
     Link, RpcRequest,
     elections::Elections,
@@ -304,7 +306,7 @@ async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
 fn leaders(link: &Link, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> {
     let Some(side) = &link.master else {
         let mut masters = link.candidates(hint);
-        masters.sort_by_key(|peer| {
+        masters.order_by_key(|peer| {
             (
                 hint != Some(*peer),
                 !link.net.peers().is_connected(peer),

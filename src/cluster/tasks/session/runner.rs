@@ -13,12 +13,12 @@ use std::{
 use futures::future::OptionFuture;
 use tokio::{
     sync::{Semaphore, mpsc},
-    task::{JoinError, JoinHandle},
+    task::JoinError,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::outbox::{Outbox, OutboxWrite, PendingOutcome, shorten};
-use crate::base::{Tasks, alongside, spawn_blocking, time};
+use crate::base::{Blocking, Tasks, alongside, spawn_blocking, time};
 use crate::cluster::link::session::{MAX_RUNNING, ToLeader, Verdict};
 use crate::cluster::local::{
     boot_ms,
@@ -56,7 +56,7 @@ pub struct Runner {
     capacity: usize,
     outbox: Outbox,
     /// The write of the outbox that is in progress.
-    writing: Option<JoinHandle<OutboxWrite>>,
+    writing: Option<Blocking<OutboxWrite>>,
     /// When the last write began.
     write_started: Instant,
     stall_timeout: Duration,

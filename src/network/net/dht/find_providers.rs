@@ -22,7 +22,7 @@ use super::{
     kademlia::{Kademlia, Remote},
     wire::{self, MessageType},
 };
-use crate::base::{PeerId, random, time};
+use crate::base::{OrderBy, PeerId, random, time};
 
 /// The time limit of a search on the network.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -180,7 +180,7 @@ async fn search<R: Remote>(
             let mut records: Vec<_> = wire::peers(&answer.provider_peers).map(record).collect();
             // Servers may answer in a fixed order; a repeated search then begins with other
             // providers.
-            records.sort_by_cached_key(|record| (record.addrs.is_empty(), random::u64()));
+            records.order_by_key(|record| (record.addrs.is_empty(), random::u64()));
             records.into_iter().try_for_each(&mut on_provider)
         };
 

@@ -34,7 +34,11 @@ mod wire;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::{
+    StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
@@ -194,6 +198,10 @@ impl Dht {
     /// looked up, and come last if that fails. The channel closes with the search, after a minute
     /// at the latest; dropping it cancels the search.
     pub async fn find_providers(&self, key: &[u8], limit: usize) -> mpsc::Receiver<ProviderRecord> {
+        self.start_search(key, limit)
+    }
+
+    fn start_search(&self, key: &[u8], limit: usize) -> mpsc::Receiver<ProviderRecord> {
         let (found, receiver) = mpsc::channel(FOUND_QUEUE);
         let limits = self.limits.clone();
         let dhts = self.dhts.clone();
@@ -254,35 +262,37 @@ impl Dht {
     /// As [`Dht::provide_all`], but saves memory by storing no local record. Calls `on_done` once
     /// for each key, with whether a server has stored it.
     #[doc(hidden)]
-    pub async fn announce(
-        &self,
-        keys: &[Vec<u8>],
-        on_done: &(dyn Fn(bool) + Sync),
-    ) -> Result<Vec<usize>, NetError> {
-        // Without any peer a lookup per key would be wasted time, as for many pins on an offline
-        // machine.
-        if self.is_alone() {
-            keys.iter().for_each(|_| on_done(false));
-            return Ok(vec![0; keys.len()]);
-        }
-
-        let _permit = self.limits.acquire_other().await?;
-        let results = Mutex::new(vec![(self.dhts.len(), 0); keys.len()]);
-        let on_stored = |index: usize, servers: usize| {
-            let (pending_dhts, stored) = &mut results.lock()[index];
-            *pending_dhts -= 1;
-            *stored += servers;
-            if *pending_dhts == 0 {
-                on_done(*stored > 0);
+    pub fn announce<'a>(
+        &'a self,
+        keys: &'a [Vec<u8>],
+        on_done: &'a (dyn Fn(bool) + Sync),
+    ) -> BoxFuture<'a, Result<Vec<usize>, NetError>> {
+        Box::pin(async move {
+            // Without any peer a lookup per key would be wasted time, as for many pins on an offline
+            // machine.
+            if self.is_alone() {
+                keys.iter().for_each(|_| on_done(false));
+                return Ok(vec![0; keys.len()]);
             }
-        };
-        join_all(self.dhts.iter().map(|dht| dht.provide(keys, &on_stored))).await;
 
-        Ok(results
-            .into_inner()
-            .into_iter()
-            .map(|(_, stored)| stored)
-            .collect())
+            let _permit = self.limits.acquire_other().await?;
+            let results = Mutex::new(vec![(self.dhts.len(), 0); keys.len()]);
+            let on_stored = |index: usize, servers: usize| {
+                let (pending_dhts, stored) = &mut results.lock()[index];
+                *pending_dhts -= 1;
+                *stored += servers;
+                if *pending_dhts == 0 {
+                    on_done(*stored > 0);
+                }
+            };
+            join_all(self.dhts.iter().map(|dht| dht.provide(keys, &on_stored))).await;
+
+            Ok(results
+                .into_inner()
+                .into_iter()
+                .map(|(_, stored)| stored)
+                .collect())
+        })
     }
 
     /// Removes this node's own record of `key`; those at other nodes expire.
@@ -320,19 +330,21 @@ impl Dht {
 
     /// Looks up a peer in all DHTs until it is connected. Returns its addresses, and how many
     /// servers have answered.
-    async fn look_up(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
-        let mut searches: FuturesUnordered<_> =
-            self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
-        let mut found = Vec::new();
-        let mut answers = 0;
+    fn look_up(&self, peer: PeerId) -> BoxFuture<'_, (Vec<Multiaddr>, usize)> {
+        Box::pin(async move {
+            let mut searches: FuturesUnordered<_> =
+                self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
+            let mut found = Vec::new();
+            let mut answers = 0;
 
-        while (found.is_empty() || !self.peers.is_connected(&peer))
-            && let Some((addrs, answered)) = searches.next().await
-        {
-            found.extend(addrs);
-            answers += answered;
-        }
-        (found, answers)
+            while (found.is_empty() || !self.peers.is_connected(&peer))
+                && let Some((addrs, answered)) = searches.next().await
+            {
+                found.extend(addrs);
+                answers += answered;
+            }
+            (found, answers)
+        })
     }
 
     /// The closest DHT servers of a key that answer, closest first, with their addresses.

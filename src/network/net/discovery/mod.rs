@@ -11,7 +11,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, broadcast::error::RecvError};
 
 use super::{Dht, NetError, Peers, address};
-use crate::base::{Multiaddr, PeerId, Tasks, backoff::Backoff, random, retry::Retry, time};
+use crate::base::{
+    Multiaddr, OrderBy, PeerId, Tasks, backoff::Backoff, random, retry::Retry, time,
+};
 
 /// Bootstrap peers are dialled while the DHT has fewer servers than this.
 const ENOUGH_SERVERS: usize = 4;
@@ -166,7 +168,7 @@ impl Discovery {
             .iter()
             .map(|(peer, (addrs, _))| (*peer, addrs.clone()))
             .collect();
-        all.sort_unstable_by_key(|(peer, _)| *peer);
+        all.order_by_key(|(peer, _)| *peer);
         all
     }
 

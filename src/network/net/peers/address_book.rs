@@ -11,7 +11,7 @@ use super::super::{
     address::{self, DialPolicy},
     transport::filters::Filters,
 };
-use crate::base::{Multiaddr, PeerId};
+use crate::base::{Multiaddr, OrderBy, PeerId};
 
 /// Consecutive failures after which an address is removed, unless the operator or the cluster gave
 /// it.
@@ -325,7 +325,7 @@ impl AddressBook {
         };
         let mut for_browsers: Vec<_> = addrs.iter().filter(is_kept).cloned().collect();
         for_browsers
-            .sort_by_key(|address| (!address::is_public(address), address::is_relayed(address)));
+            .order_by_key(|address| (!address::is_public(address), address::is_relayed(address)));
         for_browsers.truncate(MAX_BROWSER_ADDRESSES);
         if for_browsers.is_empty() {
             self.inner().for_browsers.pop(&peer);
@@ -395,11 +395,11 @@ impl AddressBook {
             .unwrap_or_default();
         drop(inner);
 
-        entries.sort_by_key(|entry| entry.failures);
+        entries.order_by_key(|entry| entry.failures);
         let (verified, mut claimed): (Vec<_>, Vec<_>) = entries
             .into_iter()
             .partition(|entry| entry.source >= AddressSource::Proven);
-        claimed.sort_by_key(|entry| (entry.failures, entry.source == AddressSource::ThirdParty));
+        claimed.order_by_key(|entry| (entry.failures, entry.source == AddressSource::ThirdParty));
 
         let mut verified = verified.into_iter();
         let mut claimed = claimed.into_iter();

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use libp2p::core::Endpoint;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
@@ -118,61 +118,63 @@ impl Dialer {
     }
 
     /// Connects at one of the addresses; skips those at which another peer answers.
-    pub(in super::super) async fn dial(
+    pub(in super::super) fn dial(
         &self,
         peer: Option<PeerId>,
         addrs: Vec<Multiaddr>,
         force_new: bool,
-    ) -> Result<PeerId, NetError> {
-        let mut stages = stages(addrs, force_new);
-        if stages.is_empty() {
-            stages.push(Vec::new());
-        }
-
-        let attempt = async {
-            let mut stages = stages.into_iter();
-            let mut running = FuturesUnordered::new();
-            let mut first_error = None;
-            loop {
-                if let Some(addrs) = stages.next() {
-                    running.push(self.try_each(peer, addrs, force_new));
-                }
-
-                let head_start = if stages.len() == 0 {
-                    Duration::MAX
-                } else {
-                    HEAD_START
-                };
-                match tokio::time::timeout(head_start, running.next()).await {
-                    Ok(Some(Ok(peer))) => return Ok(peer),
-                    Ok(Some(Err(error))) => drop(first_error.get_or_insert(error)),
-                    Ok(None) => return Err(first_error.unwrap_or(NetError::Stopped)),
-                    Err(_) => {}
-                }
+    ) -> BoxFuture<'_, Result<PeerId, NetError>> {
+        Box::pin(async move {
+            let mut stages = stages(addrs, force_new);
+            if stages.is_empty() {
+                stages.push(Vec::new());
             }
-        };
 
-        // A peer with a different swarm key cannot report the mismatch, so the errors mention the
-        // key.
-        let what = if self.has_swarm_key {
-            "dialling a peer, which needs this node's swarm key,"
-        } else {
-            "dialling a peer"
-        };
-        match tokio::time::timeout(self.limit, attempt).await {
-            Ok(Err(NetError::Unreachable { target, reason })) if self.has_swarm_key => {
-                let reason = format!(
-                    "{reason}; this node reaches only peers with its swarm key, and only by \
-                     …/tcp/PORT"
-                );
-                Err(NetError::Unreachable { target, reason })
+            let attempt = async {
+                let mut stages = stages.into_iter();
+                let mut running = FuturesUnordered::new();
+                let mut first_error = None;
+                loop {
+                    if let Some(addrs) = stages.next() {
+                        running.push(self.try_each(peer, addrs, force_new));
+                    }
+
+                    let head_start = if stages.len() == 0 {
+                        Duration::MAX
+                    } else {
+                        HEAD_START
+                    };
+                    match tokio::time::timeout(head_start, running.next()).await {
+                        Ok(Some(Ok(peer))) => return Ok(peer),
+                        Ok(Some(Err(error))) => drop(first_error.get_or_insert(error)),
+                        Ok(None) => return Err(first_error.unwrap_or(NetError::Stopped)),
+                        Err(_) => {}
+                    }
+                }
+            };
+
+            // A peer with a different swarm key cannot report the mismatch, so the errors mention the
+            // key.
+            let what = if self.has_swarm_key {
+                "dialling a peer, which needs this node's swarm key,"
+            } else {
+                "dialling a peer"
+            };
+            match tokio::time::timeout(self.limit, attempt).await {
+                Ok(Err(NetError::Unreachable { target, reason })) if self.has_swarm_key => {
+                    let reason = format!(
+                        "{reason}; this node reaches only peers with its swarm key, and only by \
+                         …/tcp/PORT"
+                    );
+                    Err(NetError::Unreachable { target, reason })
+                }
+                Ok(result) => result,
+                Err(_) => Err(NetError::Timeout {
+                    what,
+                    limit: self.limit,
+                }),
             }
-            Ok(result) => result,
-            Err(_) => Err(NetError::Timeout {
-                what,
-                limit: self.limit,
-            }),
-        }
+        })
     }
 
     /// Asks the swarm task to dial all addresses at once.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::super::StoreChange;
-use crate::base::{Multiaddr, PeerId, backoff::Backoff};
+use crate::base::{Multiaddr, OrderBy, PeerId, backoff::Backoff};
 
 /// The first byte of the keys of saved peers in the store.
 pub(in super::super) const PREFIX: u8 = b'p';
@@ -208,7 +208,7 @@ impl SavedPeers {
             .iter_mut()
             .filter(|(_, saved)| is_due(saved))
             .collect();
-        due.sort_by_key(|(_, saved)| (saved.failures, Reverse(saved.rank())));
+        due.order_by_key(|(_, saved)| (saved.failures, Reverse(saved.rank())));
         due.truncate(MAX_DIALS.saturating_sub(dialing));
 
         for (_, saved) in &mut due {
@@ -229,7 +229,7 @@ impl SavedPeers {
     /// All saved peers, the most reliable first.
     pub(in super::super) fn all(&self) -> Vec<(PeerId, &[SavedAddress])> {
         let mut all: Vec<_> = self.peers.iter().collect();
-        all.sort_by_key(|(_, saved)| (saved.failures, Reverse(saved.rank())));
+        all.order_by_key(|(_, saved)| (saved.failures, Reverse(saved.rank())));
         all.into_iter()
             .map(|(peer, saved)| (*peer, &saved.addrs[..]))
             .collect()

@@ -2,6 +2,8 @@
 
 use std::{collections::HashMap, net::IpAddr, time::Duration};
 
+use crate::base::OrderBy;
+
 /// The grace period of new idle connections: they are closed last, so that a new peer can open its
 /// first stream.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -87,7 +89,7 @@ pub(super) fn surplus<K: Copy + Eq>(
         .iter()
         .filter(|connection| !connection.protected && connection.id != fresh)
         .collect();
-    candidates.sort_by_key(value);
+    candidates.order_by_key(value);
 
     let mut closed = Vec::new();
     for connection in candidates {

@@ -18,7 +18,7 @@ use libp2p::{
 };
 
 use super::super::{Profile, address};
-use crate::base::{Multiaddr, PeerId};
+use crate::base::{Multiaddr, OrderBy, PeerId};
 
 /// The bytes of all addresses in a message. libp2p reads none above 4 KiB, and the key and the
 /// protocols need the rest.
@@ -83,7 +83,7 @@ impl Behaviour {
     /// relayed ones.
     fn advertised(&self, peer: Distance) -> HashSet<Multiaddr> {
         let mut listening: Vec<_> = self.listening.iter().collect();
-        listening.sort_by_cached_key(|own| {
+        listening.order_by_key(|own| {
             (
                 address::is_relayed(own),
                 Reverse(Distance::of_own(own)),

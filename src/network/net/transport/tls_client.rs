@@ -22,7 +22,7 @@ use futures_rustls::{
 };
 use libp2p::tls::{self, certificate};
 
-use crate::base::{Keypair, PeerId};
+use crate::base::{Keypair, OrderBy, PeerId};
 
 #[derive(Clone)]
 pub(super) struct TlsClient(TlsConnector);
@@ -41,7 +41,7 @@ pub(super) fn config(keypair: &Keypair) -> io::Result<ClientConfig> {
     if has_aes() {
         provider
             .cipher_suites
-            .sort_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+            .order_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     }
 
     let verifier = Verifier(

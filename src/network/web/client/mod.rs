@@ -7,6 +7,7 @@ mod trust;
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use hyper::header::{HeaderValue, USER_AGENT};
 use hyper_util::{
     client::legacy,
@@ -71,29 +72,31 @@ impl Client {
     }
 
     /// Sends a request with an absolute URI. Only connecting has a time limit.
-    pub async fn send(&self, mut request: Request) -> Result<Response, WebError> {
-        const AGENT: &str = concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"));
-        request
-            .headers_mut()
-            .entry(USER_AGENT)
-            .or_insert(HeaderValue::from_static(AGENT));
+    pub fn send(&self, mut request: Request) -> BoxFuture<'_, Result<Response, WebError>> {
+        Box::pin(async move {
+            const AGENT: &str = concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"));
+            request
+                .headers_mut()
+                .entry(USER_AGENT)
+                .or_insert(HeaderValue::from_static(AGENT));
 
-        let uri = request.uri().clone();
-        match self.0.request(request).await {
-            Ok(response) => Ok(response.map(Body::new)),
-            Err(error) if error.is_connect() => {
-                let host = uri.host().unwrap_or_default();
-                let address = uri
-                    .port()
-                    .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-                Err(WebError::Unreachable {
-                    address,
+            let uri = request.uri().clone();
+            match self.0.request(request).await {
+                Ok(response) => Ok(response.map(Body::new)),
+                Err(error) if error.is_connect() => {
+                    let host = uri.host().unwrap_or_default();
+                    let address = uri
+                        .port()
+                        .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+                    Err(WebError::Unreachable {
+                        address,
+                        reason: root_cause(&error),
+                    })
+                }
+                Err(error) => Err(WebError::Broken {
                     reason: root_cause(&error),
-                })
+                }),
             }
-            Err(error) => Err(WebError::Broken {
-                reason: root_cause(&error),
-            }),
-        }
+        })
     }
 }

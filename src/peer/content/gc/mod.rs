@@ -38,7 +38,7 @@ use super::{
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},
 };
 use crate::{
-    base::{Cid, Codec, Kind, cid::Multihash, time, units::plural},
+    base::{Cid, Codec, Kind, OrderBy, cid::Multihash, time, units::plural},
     dag::{self, outline::Fingerprint},
     store::{
         Pin, PinKind, StoreError,
@@ -342,7 +342,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
 
         self.strict = false;
         held.retain(|(kind, _)| !kind.is_complete());
-        held.sort_by_key(|(kind, _)| kind.is_transient());
+        held.order_by_key(|(kind, _)| kind.is_transient());
         for (kind, root) in held {
             self.in_files_tree = !kind.is_transient();
             self.marker.as_mut().keep(&root);

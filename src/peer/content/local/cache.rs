@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 use super::{Hashed, Scan, Stamp, write_back};
 use crate::{
-    base::{Cid, cid},
+    base::{Cid, OrderBy, cid},
     content::AddOptions,
 };
 
@@ -212,7 +212,7 @@ fn trim(folder: &Path, kept: &Path) -> io::Result<()> {
     let mut files: Vec<_> = entries
         .filter_map(|entry| Some((entry.path(), entry.metadata().ok()?)))
         .collect();
-    files.sort_by_key(|(path, meta)| Reverse((path == kept, meta.mtime(), meta.mtime_nsec())));
+    files.order_by_key(|(path, meta)| Reverse((path == kept, meta.mtime(), meta.mtime_nsec())));
 
     let mut bytes = 0;
     for (rank, (path, meta)) in files.into_iter().enumerate() {

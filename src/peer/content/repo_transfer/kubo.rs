@@ -25,7 +25,7 @@ use super::{
     leveldb::Datastore, open, skipped_keys,
 };
 use crate::{
-    base::{Cid, Keypair},
+    base::{Cid, Keypair, OrderBy},
     content::ContentError,
     store::{Pin, keys::check_key_name},
 };
@@ -303,7 +303,7 @@ impl KuboKeys {
             }
         }
 
-        keys.sort_by(|a, b| a.0.cmp(&b.0));
+        keys.order_by(|a, b| a.0.cmp(&b.0));
         Ok((keys, skipped))
     }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::{BitswapClient, Report, SessionId};
-use crate::base::{Cid, PeerId};
+use crate::base::{Cid, OrderBy, PeerId};
 
 /// The wants of one waiting session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl BitswapClient {
             })
             .collect();
 
-        waits.sort_by_key(|wait| std::cmp::Reverse(wait.waited));
+        waits.order_by_key(|wait| std::cmp::Reverse(wait.waited));
         waits.truncate(limit);
         waits
     }

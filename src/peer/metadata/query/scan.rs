@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::{Condition, Field, Number, Operator, word_patterns, words};
 use crate::{
-    base::{Cid, PeerId, id_text},
+    base::{Cid, OrderBy, PeerId, id_text},
     metadata::record::Entry,
 };
 
@@ -247,7 +247,7 @@ fn indexed(condition: &Condition) -> Option<Scan> {
 }
 
 fn intersection(mut scans: Vec<Scan>) -> Option<Scan> {
-    scans.sort_by_key(Scan::cost);
+    scans.order_by_key(Scan::cost);
     if scans.len() < 2 {
         scans.pop()
     } else {
@@ -317,7 +317,7 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>
         ) => {
             // The longest word is in the fewest records.
             let mut all = word_patterns(text);
-            all.sort_by_key(|word| std::cmp::Reverse(word.len()));
+            all.order_by_key(|word| std::cmp::Reverse(word.len()));
             intersection(
                 all.iter()
                     .map(|word| pattern(Kind::Word, word, format!("word {word}")))

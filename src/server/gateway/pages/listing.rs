@@ -5,7 +5,7 @@ use percent_encoding::percent_encode;
 
 use super::{Links, layout, size, text};
 use crate::{
-    base::Cid,
+    base::{Cid, OrderBy},
     dag::read::DirEntry,
     gateway::{
         read::NodeKind,
@@ -43,7 +43,7 @@ pub fn listing(links: &Links<'_>, page: Listing) -> Markup {
         next,
     } = page;
     let is_folder = |row: &Row| row.kind.as_ref().is_some_and(NodeKind::is_directory);
-    rows.sort_by_cached_key(|row| (!is_folder(row), row.entry.name.to_ascii_lowercase()));
+    rows.order_by_key(|row| (!is_folder(row), row.entry.name.to_ascii_lowercase()));
 
     let folder = links.folder();
     let base = if folder.len() > MAX_REPEATED_PATH_BYTES {

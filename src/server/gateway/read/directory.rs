@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::{Link, MAX_NAME_BYTES, Reader, Stack, check_limit};
 use crate::{
-    base::Cid,
+    base::{Cid, OrderBy},
     dag::{
         DagError,
         hamt::{Shard, Slot, hash_name, slot_at},
@@ -116,7 +116,7 @@ pub async fn page(
         listed => {
             let mut entries = listed?;
             entries.retain(|entry| after.is_none_or(|after| entry.name.as_slice() > after));
-            entries.sort_by(|a, b| a.name.cmp(&b.name));
+            entries.order_by(|a, b| a.name.cmp(&b.name));
             entries.truncate(limit);
             return Ok(entries);
         }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
+use crate::base::CollectMap;
+
 /// The subsystem names that users see, each with its tracing target prefix.
 const SUBSYSTEMS: &[(&str, &str)] = &[
     ("api", "ipfs_kit::http"),
@@ -68,7 +70,7 @@ impl Levels {
         let quiet = QUIET
             .iter()
             .map(|&(target, cap)| (target.to_owned(), cap.min(level)));
-        Levels(quiet.chain([(String::new(), level)]).collect())
+        Levels(quiet.chain([(String::new(), level)]).collect_map())
     }
 
     /// The levels of a filter, such as that of `RUST_LOG`.
@@ -82,7 +84,7 @@ impl Levels {
                 .to_string()
                 .split(',')
                 .filter_map(directive)
-                .collect(),
+                .collect_map(),
         )
     }
 

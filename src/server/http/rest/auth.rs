@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::Json;
 use crate::{
-    base::{Kind, time},
+    base::{Kind, OrderBy, time},
     http::{
         Caller, HttpError, Route, Scope,
         access::{Grant, MaybeClusterTokens, TokenError, Tokens},
@@ -223,7 +223,7 @@ async fn list(own: Tokens, MaybeClusterTokens(shared): MaybeClusterTokens) -> Re
                 .into_iter()
                 .map(|grant| ApiToken::new(grant, true)),
         );
-        tokens.sort_by_key(|token| token.created_ms);
+        tokens.order_by_key(|token| token.created_ms);
     }
     Ok(axum::Json(ApiTokens { tokens }))
 }

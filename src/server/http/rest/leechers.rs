@@ -6,7 +6,7 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{http::HttpError, node::Node};
+use crate::{base::OrderBy, http::HttpError, node::Node};
 
 /// The leechers that hold a certificate and have not been removed.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -46,7 +46,7 @@ pub async fn list(State(node): State<Node>) -> Result<Json<LeechersReply>, HttpE
             expires_ms: leecher.contact.map(|contact| contact.expires_ms),
         })
         .collect();
-    leechers.sort_unstable_by_key(|leecher| Reverse((leecher.connected, leecher.seen_ms)));
+    leechers.order_by_key(|leecher| Reverse((leecher.connected, leecher.seen_ms)));
     Ok(Json(LeechersReply {
         leechers,
         truncated,

@@ -78,24 +78,29 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
-        /// The cost of handling a body, such as compiling its patterns, relative to decoding it.
-        const HANDLING_FACTOR: usize = 8;
-
-        let (head, body) = request.into_parts();
-        let read = bytes::Bytes::from_request(Request::from_parts(head.clone(), body), state).await;
-        let body = read.map_err(|error| match error.status() {
-            axum::http::StatusCode::PAYLOAD_TOO_LARGE => HttpError::invalid(format!(
-                "{}; send fewer items in each request",
-                error.body_text()
-            )),
-            _ => HttpError::invalid(error.body_text()),
-        })?;
-
-        heavy::step(body.len() * HANDLING_FACTOR).await;
-        let request = Request::from_parts(head, body.into());
+        let request = with_whole_body(request).await?;
         match axum::Json::from_request(request, state).await {
             Ok(axum::Json(value)) => Ok(Json(value)),
             Err(error) => Err(HttpError::invalid(error.body_text())),
         }
     }
+}
+
+/// Reads a request's body into memory.
+async fn with_whole_body(request: Request) -> Result<Request, HttpError> {
+    /// The cost of handling a body, such as compiling its patterns, relative to decoding it.
+    const HANDLING_FACTOR: usize = 8;
+
+    let (head, body) = request.into_parts();
+    let read = bytes::Bytes::from_request(Request::from_parts(head.clone(), body), &()).await;
+    let body = read.map_err(|error| match error.status() {
+        axum::http::StatusCode::PAYLOAD_TOO_LARGE => HttpError::invalid(format!(
+            "{}; send fewer items in each request",
+            error.body_text()
+        )),
+        _ => HttpError::invalid(error.body_text()),
+    })?;
+
+    heavy::step(body.len() * HANDLING_FACTOR).await;
+    Ok(Request::from_parts(head, body.into()))
 }

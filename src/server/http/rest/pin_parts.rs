@@ -6,7 +6,11 @@ use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{base::Cid, cluster::parts::PartsSummary, content::Content};
+use crate::{
+    base::{Cid, OrderBy},
+    cluster::parts::PartsSummary,
+    content::Content,
+};
 
 /// The time limit for each directory block, which may itself be lost.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -73,7 +77,7 @@ impl PartsReply {
             .into_iter()
             .map(|(path, copies)| PathAtRisk { path, copies })
             .collect();
-        at_risk.sort_by_key(|path| path.copies);
+        at_risk.order_by_key(|path| path.copies);
 
         let more_at_risk =
             at_risk.len() > MAX_PATHS || summary.lacking > summary.at_risk.len() as u64;

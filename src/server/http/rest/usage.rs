@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::why::OwnerReply;
 use crate::{
-    base::PeerId,
+    base::{CollectMap, OrderBy, PeerId},
     cluster::{catalog::Owner, holds::RootUsage},
     http::{HttpError, Route, Scope},
     node::Node,
@@ -132,13 +132,13 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
             copied_bytes: sum.copied_bytes,
         });
     }
-    reply.owners.sort_by_key(|owner| Reverse(owner.bytes));
+    reply.owners.order_by_key(|owner| Reverse(owner.bytes));
 
     let reports = cluster.resources().await?;
-    let disks: BTreeMap<_, _> = reports
+    let disks = reports
         .into_iter()
         .map(|report| (report.peer, report.resources))
-        .collect();
+        .collect_map();
     for member in cluster.status().await?.members {
         let sum = by_member.remove(&member.peer).unwrap_or_default();
         let disk = disks.get(&member.peer);

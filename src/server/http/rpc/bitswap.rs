@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::form::Args;
 use crate::{
-    base::{Cid, PeerId},
+    base::{Cid, OrderBy, PeerId},
     dag::cids::{self, CidText},
     http::{HttpError, params::Params},
     node::Node,
@@ -25,7 +25,7 @@ pub struct Link {
 
 fn links(cids: Vec<Cid>, text: &CidText) -> Vec<Link> {
     let mut cids: Vec<_> = cids.iter().map(|cid| Link { cid: text.of(cid) }).collect();
-    cids.sort_unstable_by(|a, b| a.cid.cmp(&b.cid));
+    cids.order_by(|a, b| a.cid.cmp(&b.cid));
     cids
 }
 

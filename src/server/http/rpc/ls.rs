@@ -5,7 +5,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{content, form::Args};
 use crate::{
-    base::heavy,
+    base::{OrderBy, heavy},
     content::{Content, LsEntry, LsOptions},
     dag::{DagPath, cids::CidText},
     http::{
@@ -90,6 +90,6 @@ async fn sorted_links(
     }
 
     heavy::step(size_of_val(links.as_slice())).await;
-    links.sort_by(|a, b| a.name.cmp(&b.name));
+    links.order_by(|a, b| a.name.cmp(&b.name));
     Ok(links)
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
-    base::{Cid, PeerId, time},
+    base::{Cid, OrderBy, PeerId, time},
     node::{Node, NodeError, Online},
     routing::CandidateSource,
 };
@@ -106,7 +106,7 @@ impl Node {
         found.remove(&self.peer_id());
         let mut peers: Vec<PeerId> = found.keys().copied().collect();
         online.routing.rank(&mut peers);
-        peers.sort_by_cached_key(|peer| (!online.routing.usable(peer), found[peer].is_empty()));
+        peers.order_by_key(|peer| (!online.routing.usable(peer), found[peer].is_empty()));
 
         let described = |peer| {
             source(

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{Entry, Leader, Record, Spec, Specs, Terms};
 use crate::{
-    base::{Kind, Role},
+    base::{Kind, OrderBy, Role},
     cluster::{
         Certificate,
         catalog::Owner,
@@ -372,7 +372,7 @@ impl Leader {
             Some(order(entry)) > after
                 && state.is_none_or(|state| entry.record.borrow().status.state == state)
         });
-        entries.sort_by_cached_key(order);
+        entries.order_by_key(order);
 
         let mut jobs: Vec<_> = entries
             .iter()

@@ -48,7 +48,7 @@ use self::{
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
-    base::platform,
+    base::{CollectMap, platform},
     cluster::{BoxFuture, model::bundle::Python},
     config::HandlerTable,
     content::{AddOptions, ContentError},
@@ -320,7 +320,7 @@ fn task_env(path: &Path, context: &TaskContext) -> launcher::Environment {
     tmp.into_iter()
         .chain(others)
         .map(|(name, value)| (name.into(), value))
-        .collect()
+        .collect_map()
 }
 
 /// Kills the processes of an attempt whose supervisor has died. Only their environment still

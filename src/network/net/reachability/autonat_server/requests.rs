@@ -9,7 +9,7 @@ use futures::{
 
 use super::wire::{self, v1, v2};
 use crate::{
-    base::{Multiaddr, PeerId},
+    base::{Multiaddr, OrderBy, PeerId},
     net::address,
 };
 
@@ -187,7 +187,7 @@ async fn dial_any(
     let mut candidates = addresses(encoded);
     let mut chosen = Vec::new();
     let mut dials = FuturesUnordered::new();
-    candidates.sort_by_key(|(_, address)| address::ip(address) != Some(ip));
+    candidates.order_by_key(|(_, address)| address::ip(address) != Some(ip));
     for address in candidates
         .iter()
         .filter_map(|(_, address)| address.replace(0, |_| Some(ip.into())))

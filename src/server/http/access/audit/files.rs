@@ -12,6 +12,8 @@ use std::{
 
 use serde::Deserialize;
 
+use crate::base::OrderBy;
+
 /// The size at which the shared file is rotated.
 const FILE_BYTES: u64 = 16 << 20;
 /// The number of rotated shared files to keep.
@@ -50,7 +52,7 @@ fn split_by_token(oldest: &Path) -> io::Result<()> {
 
     // The busiest token is written last, because its lines may fill the disk.
     let mut by_file = Vec::from_iter(by_file);
-    by_file.sort_by_key(|(_, lines)| lines.len());
+    by_file.order_by_key(|(_, lines)| lines.len());
 
     let folder = oldest.with_file_name(TOKENS_FOLDER);
     DirBuilder::new()
