@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 
 use super::Replicator;
-use crate::base::{Cid, time};
+use crate::base::{Cid, DutyCycle, time};
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::state::PinId;
 
@@ -47,6 +47,7 @@ pub(super) fn after_damage(data: &Arc<dyn DataPlane>, owners: &'static str) -> A
 /// damaged any more.
 pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -> Vec<PinId> {
     let mut pause = RECHECK_INTERVAL;
+    let mut cycle = DutyCycle::new(PAUSE_FACTOR);
     loop {
         tokio::time::sleep(pause).await;
         let started = time::now();
@@ -67,6 +68,6 @@ pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -
             return complete;
         }
 
-        pause = RECHECK_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+        pause = RECHECK_INTERVAL.max(cycle.pause_after(started.elapsed()));
     }
 }

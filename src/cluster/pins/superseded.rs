@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{PinTracker, status::status_of};
-use crate::base::{Cid, spawn_blocking, time};
+use crate::base::{Cid, DutyCycle, spawn_blocking, time};
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::state::{
     Command, PinId, Request,
@@ -89,6 +89,7 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
 pub async fn run(tracker: Arc<PinTracker>) {
     let mut groups = tracker.progress.groups();
     let mut leads = tracker.raft.watch_leads();
+    let mut cycle = DutyCycle::new(PAUSE_FACTOR);
     loop {
         if groups
             .wait_for(|groups| !groups.pools().is_empty())
@@ -105,7 +106,7 @@ pub async fn run(tracker: Arc<PinTracker>) {
             true
         });
 
-        tokio::time::sleep(MIN_INTERVAL.max(started.elapsed() * PAUSE_FACTOR)).await;
+        tokio::time::sleep(MIN_INTERVAL.max(cycle.pause_after(started.elapsed()))).await;
         if !may_have_moves && groups.changed().await.is_err() {
             return;
         }

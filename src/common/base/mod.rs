@@ -13,6 +13,7 @@ pub mod cbor;
 pub mod cid;
 #[macro_use]
 mod compat;
+mod duty_cycle;
 #[doc(hidden)]
 pub mod error;
 #[doc(hidden)]
@@ -55,6 +56,8 @@ pub mod units;
 pub use block::{Block, BlockError, LinkedBlock, MAX_BLOCK_BYTES, MAX_MADE_BLOCK_BYTES};
 pub use cbor::CborError;
 pub use cid::{Cid, CidError, Codec, Hash};
+#[doc(hidden)]
+pub use duty_cycle::DutyCycle;
 pub use error::{HasKind, Kind};
 pub use frame::FrameError;
 pub use ids::{Keypair, Multiaddr, NodeId, PeerId};

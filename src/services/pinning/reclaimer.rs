@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::PinningError;
 use crate::{
-    base::{Cid, time},
+    base::{Cid, DutyCycle, time},
     cluster::{Cluster, space::Verdict},
     content::Content,
     store::{
@@ -20,7 +20,7 @@ use crate::{
 };
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between rounds is at least this multiple of the last one's duration, since a round
+/// The interval between rounds is at least this multiple of their duration, since a round
 /// may walk all holds.
 const PAUSE_FACTOR: u32 = 10;
 const ROUNDS_PER_GRACE: u32 = 4;
@@ -38,6 +38,7 @@ pub(super) struct Reclaimer {
     grace: Duration,
     requests: mpsc::Receiver<SpaceRequest>,
     next_round: Instant,
+    cycle: DutyCycle,
     /// Set when space could not be freed: the release counter at that point, and the time until
     /// which no attempt is made unless the counter changes.
     exhausted: Option<(u64, Instant)>,
@@ -55,6 +56,7 @@ impl Reclaimer {
             cluster,
             grace,
             next_round: time::now(),
+            cycle: DutyCycle::new(PAUSE_FACTOR),
             exhausted: None,
             checked_history: None,
             has_archived_garbage: false,
@@ -106,7 +108,8 @@ impl Reclaimer {
 
         self.check_inherited().await?;
         let took = self.reclaim(self.grace).await?;
-        self.next_round = time::now() + (self.grace / ROUNDS_PER_GRACE).max(took * PAUSE_FACTOR);
+        let pause = self.cycle.pause_after(took);
+        self.next_round = time::now() + pause.max(self.grace / ROUNDS_PER_GRACE);
 
         // Compact even if nothing was removed now: a crash may have come between a sweep and its
         // compaction.

@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 
 use super::PinningError;
 use crate::{
-    base::{OrderBy, random, retry, time},
+    base::{DutyCycle, OrderBy, random, retry, time},
     cluster::{catalog::EntryId, state::StateError},
 };
 
@@ -61,6 +61,7 @@ pub(super) async fn run<'a>(
     let mut turns = HashMap::<EntryId, Turn>::new();
     let mut running = HashSet::<EntryId>::new();
     let mut steps = FuturesUnordered::new();
+    let mut cycle = DutyCycle::new(PAUSE_FACTOR);
 
     loop {
         let started = time::now();
@@ -73,7 +74,7 @@ pub(super) async fn run<'a>(
         }
 
         let mut queues = due(&turns, &running, time::since_boot());
-        let deadline = time::timer_now() + SCAN_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+        let deadline = time::timer_now() + SCAN_INTERVAL.max(cycle.pause_after(started.elapsed()));
         loop {
             while let Some(id) = next(&mut queues, &running) {
                 running.insert(id.clone());

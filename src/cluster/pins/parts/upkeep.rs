@@ -4,27 +4,28 @@
 use std::time::Duration;
 
 use super::survey::PartWalk;
-use crate::base::{Cid, time};
+use crate::base::{Cid, DutyCycle, time};
 use crate::cluster::link::LOG_TIMEOUT;
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::{Command, catalog::Change};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The interval is at least this multiple of the duration of the last round.
+/// The interval is at least this multiple of a round's duration.
 const PAUSE_FACTOR: u32 = 4;
 const ROOTS_PER_CHANGE: usize = 200;
 
 impl PinTracker {
     /// Maintains the spread pins for as long as this master leads.
     pub async fn maintain_parts(&self) {
+        let mut cycle = DutyCycle::new(PAUSE_FACTOR);
         loop {
             let started = time::now();
             if let Err(error) = Box::pin(self.maintain_parts_once()).await {
                 debug!(%error, "failed to update spread pins; will retry");
             }
             self.raft
-                .next_turn(INTERVAL.max(started.elapsed() * PAUSE_FACTOR))
+                .next_turn(INTERVAL.max(cycle.pause_after(started.elapsed())))
                 .await;
         }
     }
