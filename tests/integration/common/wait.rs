@@ -7,6 +7,8 @@ use super::loudly;
 
 /// The limit of a single wait. Reaching it means a bug, not a slow machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for copying tens of MiB, which takes unoptimised daemons half a minute of CPU time.
+pub const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The pause between polls grows with the time waited, because most polls run the binary.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
@@ -15,6 +17,12 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 #[track_caller]
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     eventually(what, || condition().then_some(()));
+}
+
+/// As [`until`], for a condition that waits for many copies.
+#[track_caller]
+pub fn until_copied(what: &str, mut condition: impl FnMut() -> bool) {
+    within(COPY_TIMEOUT, what, || condition().then_some(()));
 }
 
 /// Polls until `poll` returns a value.

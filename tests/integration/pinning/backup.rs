@@ -10,7 +10,7 @@ use super::{
     spread::await_capacities,
     *,
 };
-use crate::common::{binary, until};
+use crate::common::{binary, until, until_copied};
 
 /// Runs a command in `folder` on one of its repos, with or without a daemon.
 fn on_repo(folder: &Path, repo: &str, line: &str) -> Output {
@@ -235,7 +235,7 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     ok("new-worker", "repo import worker.export");
     master.json_line(&format!("cluster remove {lost_worker}"));
 
-    until("all pins have their copies", || {
+    until_copied("all pins have their copies", || {
         listed(&master, "--state pinned") == listed(&master, "")
     });
 
@@ -306,7 +306,7 @@ fn a_spread_version_that_is_newer_than_the_backup_comes_back_from_the_exports() 
     }
 
     ok("w2", "repo import w2.export");
-    until("the version has its copies", is_healthy);
+    until_copied("the version has its copies", is_healthy);
     for worker in &workers {
         for cid in own_pins(worker).lines() {
             worker.ok(&["pin", "rm", cid]);

@@ -7,7 +7,7 @@ use super::{
     space::{await_reclaiming, data, disk, source, worker},
     *,
 };
-use crate::common::{eventually, until};
+use crate::common::{COPY_TIMEOUT, until, until_copied, within};
 
 const MIB: u64 = 1 << 20;
 const QUICK_RECLAIM: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
@@ -56,7 +56,8 @@ fn add_folder(daemon: &Daemon, folder: &Path) -> String {
 }
 
 fn status_with(master: &Daemon, cid: &str, copies: u64) -> Value {
-    eventually(&format!("every part has {copies} copies"), || {
+    let what = format!("every part has {copies} copies");
+    within(COPY_TIMEOUT, &what, || {
         let status = master.json_line(&format!("cluster pin status {cid}"));
         (status["complete"] == copies && status["parts"].is_object()).then_some(status)
     })
@@ -230,7 +231,7 @@ fn a_whole_copy_stays_until_the_parts_that_replace_it_are_copied() {
     let workers: Vec<Daemon> = (0..3)
         .map(|number| worker(&master, &format!("w{number}"), SMALL))
         .collect();
-    until("the workers have taken the pin over", || {
+    until_copied("the workers have taken the pin over", || {
         master.ok(&["repo", "gc"]);
         let status = master.json_line(&format!("cluster pin status {cid}"));
         assert!(status["complete"] != 0, "{status}");
@@ -297,7 +298,7 @@ fn parts_that_move_while_others_are_lost_leave_nothing_behind() {
     let before = copies();
     let others = ["x", "y"].map(|name| worker(&master, name, SMALL));
     master.json_line(&format!("cluster drain {}", workers[0].peer));
-    until("parts have moved", || {
+    until_copied("parts have moved", || {
         copies() < before && used(&others) > 2 * MIB
     });
     await_reclaiming(&workers[0]);
@@ -326,7 +327,7 @@ fn a_version_follows_its_workers_into_a_new_cluster() {
         returned.push(worker(&master, &format!("w{number}"), &[]));
     }
 
-    until("the version is back", || {
+    until_copied("the version is back", || {
         master.run(&["dataset", "log", "big"]).status.success()
     });
     master.json_line(&format!(

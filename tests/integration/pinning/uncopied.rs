@@ -7,7 +7,7 @@ use super::{
     spread::await_capacities,
     *,
 };
-use crate::common::{ABSENT, noise, run_on, stderr_of, until};
+use crate::common::{ABSENT, noise, run_on, stderr_of, until, until_copied};
 
 const QUICK_RECLAIM: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
 /// Stands for a large pin or a backlog: no folder of these tests is copied at this rate.
@@ -24,7 +24,7 @@ fn stored_by_any(members: &[&Daemon]) -> HashSet<String> {
 }
 
 fn await_copies(master: &Daemon) {
-    until("all pins have their copies", || {
+    until_copied("all pins have their copies", || {
         listed(master, "--state pinned") == listed(master, "")
     });
 }
@@ -259,7 +259,7 @@ fn a_spread_folder_is_rearranged_on_nearly_full_workers() {
     master.json_line(RESUME_COPIES);
 
     // The new copies fit only as the old ones go.
-    until("the new folder has its copies", || {
+    until_copied("the new folder has its copies", || {
         master.json_line("cluster gc");
         listed(&master, "--state pinned") == [new.as_str()]
     });

@@ -3,15 +3,13 @@
 mod jobs;
 mod reads;
 
-use std::{fs, process::Command, time::Duration};
+use std::{fs, process::Command};
 
 use serde_json::Value;
 
-use crate::common::{Daemon, Start, http, text, within};
+use crate::common::{COPY_TIMEOUT, Daemon, Start, http, text, within};
 
 const MIB: u64 = 1 << 20;
-/// Many daemons copy at once.
-const COPY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Prints the start of its file. One that is named `wait` makes it wait until the file `open`
 /// exists.
