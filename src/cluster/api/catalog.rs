@@ -42,26 +42,6 @@ fn log_chunks<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
 }
 
 impl Cluster {
-    /// Keeps DAGs for an owner, whatever users and other owners do with the same CIDs.
-    #[doc(hidden)]
-    pub async fn hold_pins(
-        &self,
-        owner: &Owner,
-        cids: Vec<Cid>,
-        expires_in: Option<Duration>,
-    ) -> Result<(), ClusterError> {
-        let owner = &owner.to_string();
-        let expires_ms = expires_in.map(|span| self.time_in(span));
-        let entries = cids
-            .into_iter()
-            .map(|cid| Entry {
-                expires_ms,
-                ..Entry::new(owner, cid)
-            })
-            .collect();
-        self.put_entries(entries, None).await
-    }
-
     /// Removes an owner's entries of these CIDs, or all its entries.
     #[doc(hidden)]
     pub async fn release_pins(

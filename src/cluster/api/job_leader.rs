@@ -18,6 +18,7 @@ use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse, pin_messages::PinStatus, unexpected,
 };
 use crate::cluster::model::{refused, spec::IN_JOB, storage};
+use crate::cluster::pins::{PinTracker, server::note_origin};
 use crate::cluster::service::Services;
 use crate::cluster::settings;
 use crate::cluster::state::{
@@ -47,6 +48,7 @@ const HOLDS_PER_ENTRY: usize = 16;
 pub struct JobLeader {
     services: Arc<Services>,
     tasks: Arc<TaskServer>,
+    pins: Arc<PinTracker>,
     term: u64,
 }
 
@@ -120,11 +122,14 @@ impl Cluster {
     #[doc(hidden)]
     pub fn job_leader(&self) -> Option<JobLeader> {
         let services = self.services().ok()?;
-        let tasks = services.master.as_ref()?.tasks.clone();
+        let master = services.master.as_ref()?;
+        let tasks = master.tasks.clone();
+        let pins = master.pins.clone();
         let status = tasks.raft.status();
         status.is_leader.then_some(JobLeader {
             services,
             tasks,
+            pins,
             term: status.term,
         })
     }
@@ -229,6 +234,18 @@ impl JobLeader {
         ids.iter()
             .filter_map(|id| catalog.get(id).map_err(storage).transpose())
             .collect()
+    }
+
+    /// Adds a hold. Unlike [`Cluster::put_entries`], this never reaches a later leader, which may
+    /// have removed the job, and would then keep the hold for good.
+    pub async fn hold(&self, owner: &Owner, cid: Cid) -> Result<(), ClusterError> {
+        note_origin(&self.pins, self.tasks.link.peer);
+
+        let change = Change::Put {
+            entries: vec![Entry::new(&owner.to_string(), cid)],
+            pool: None,
+        };
+        self.propose(Command::Catalog(Box::new(change))).await
     }
 
     /// Removes holds. Unlike [`Cluster::release_pins`], this never reaches a later leader, which

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::base::cid::Hash;
 use crate::cluster::link::{RpcRequest, RpcResponse, pipeline};
-use crate::cluster::state::group::Pool;
+use crate::cluster::state::{catalog::Owner, group::Pool};
 use crate::net::{Inbound, Stream};
 
 /// Starts three masters. The first leads until it hands over, even on a busy machine.
@@ -509,5 +509,29 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     .await;
 
     drop(link);
+    stop_all(masters).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_adds_no_hold_for_a_job() {
+    let masters = masters().await;
+    let [first, second, _] = &masters;
+    let owner = Owner::Job("late".into());
+    let [early, late] =
+        [b"1", b"2"].map(|data| Cid::new_v1(0x55, Hash::Sha2_256.digest(data).unwrap()));
+
+    let former = first.cluster.lead_jobs().await.unwrap();
+    former.check_level().await.unwrap();
+    former.hold(&owner, early).await.unwrap();
+
+    hand_over(first, second).await;
+    let current = second.cluster.lead_jobs().await.unwrap();
+    let refusal = former.hold(&owner, late).await.unwrap_err();
+    assert!(refusal.kind().is_transient(), "{refusal}");
+
+    let holds = current.holds(&owner).unwrap();
+    assert_eq!(Vec::from_iter(holds.iter().map(|hold| hold.cid)), [early]);
+
+    drop((former, current));
     stop_all(masters).await;
 }

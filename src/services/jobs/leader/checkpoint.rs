@@ -55,7 +55,7 @@ impl Leader {
     ) -> Result<Copies, Error> {
         let cluster = self.jobs.cluster()?;
         let mut retry = Retry::new(retry::SERVICE);
-        while let Err(error) = cluster.hold_pins(owner, vec![cid], None).boxed().await {
+        while let Err(error) = self.log.hold(owner, cid).boxed().await {
             if !is_transient(&error) {
                 return Err(error.into());
             }

@@ -24,7 +24,7 @@ use crate::{
 
 /// How often the records in memory are scanned for pending cleanup.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// How often all jobs are reconciled again: a delayed call from a former leader may have added a
+/// How often all jobs are reconciled again: a former leader of an earlier release may have added a
 /// hold.
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// How long an ended job stays in the table from which its last event is read.
