@@ -34,6 +34,7 @@ const QUIET: &[(&str, LevelFilter)] = &[
     ("libp2p", LevelFilter::WARN),
     ("libp2p_autonat", LevelFilter::ERROR),
     ("libp2p_gossipsub", LevelFilter::ERROR),
+    ("multistream_select", LevelFilter::WARN),
     ("openraft", LevelFilter::ERROR),
     ("quinn", LevelFilter::ERROR),
     ("sled", LevelFilter::WARN),
@@ -131,6 +132,16 @@ mod tests {
                 );
             });
         }
+    }
+
+    #[test]
+    fn debugging_everything_leaves_out_the_negotiation_of_each_stream() {
+        let levels = Levels::all(LevelFilter::DEBUG);
+        assert_eq!(levels.get("ipfs_kit::net"), LevelFilter::DEBUG);
+        assert_eq!(
+            levels.get("multistream_select::dialer_select"),
+            LevelFilter::WARN
+        );
     }
 
     #[test]
