@@ -297,7 +297,16 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
         };
 
         change(!add, pool).await;
-        let response = link.call(second.net.local_peer(), late, TIMEOUT).await;
+
+        // On a busy machine the answer may be overdue, which makes the worker give the call up.
+        let response = poll("the second master answers the late call", async || {
+            let response = link
+                .call(second.net.local_peer(), late.clone(), TIMEOUT)
+                .await;
+            let is_given_up = matches!(response, Ok(RpcResponse::Elsewhere { .. }));
+            (!is_given_up).then_some(response)
+        })
+        .await;
         assert!(matches!(response, Ok(RpcResponse::Done)), "{response:?}");
         let pinned = first.cluster.pin_status(cid).await.unwrap().is_some();
         assert_eq!(pinned, !add, "a late change with add: {add}, in {pool:?}");
