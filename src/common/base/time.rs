@@ -3,7 +3,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicI64, Ordering},
     },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -85,11 +85,24 @@ pub fn span(ms: u64) -> String {
 
 /// Time since boot, including suspend: leases also expire while the machine sleeps.
 pub fn since_boot() -> Duration {
+    if let Some(clock) = REPLACED_BOOT_CLOCK.get() {
+        return clock();
+    }
+
     let t = rustix::time::clock_gettime(super::platform::BOOT_CLOCK);
     Duration::new(
         t.tv_sec.max(0) as u64,
         t.tv_nsec.clamp(0, 999_999_999) as u32,
     )
+}
+
+static REPLACED_BOOT_CLOCK: OnceLock<fn() -> Duration> = OnceLock::new();
+
+/// Replaces the clock of [`since_boot`] for this process. The simulation replaces all other clocks
+/// in the C library, which this one bypasses.
+#[doc(hidden)]
+pub fn replace_boot_clock(clock: fn() -> Duration) {
+    REPLACED_BOOT_CLOCK.get_or_init(|| clock);
 }
 
 #[allow(deprecated)]

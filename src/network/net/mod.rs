@@ -83,6 +83,7 @@ pub use {
     address::{is_loopback, translated},
     dht::{SweepOrder, is_announced},
     peer_filter::{Admitted, Disclosure, Privacy},
+    transport::backend::Backend,
     transport::bandwidth::Traffic,
     transport::hosts::resolve_host,
 };
@@ -284,7 +285,10 @@ impl Net {
             low_water: connectivity.low_water,
             idle_timeout: limits.idle_timeout,
         };
-        service.listen(&options.listen, &options.announce).await?;
+        let uses_sockets = connectivity.backend.is_none();
+        service
+            .listen(&options.listen, &options.announce, uses_sockets)
+            .await?;
 
         // The listeners are bound: create the handles and start the background tasks.
         let peers = Peers {
@@ -295,6 +299,7 @@ impl Net {
             is_public: profile.is_public(),
             unreached: Arc::default(),
             tunnels,
+            backend: connectivity.backend.clone(),
         };
         let dht = Dht::new(&dhts, peers.clone(), filter.clone(), tasks.clone());
         for (index, (_, scope)) in dht_protocols.iter().enumerate() {

@@ -122,6 +122,9 @@ pub struct Connectivity {
     /// The data that is hidden from outsiders, starting with the first connection.
     #[doc(hidden)]
     pub privacy: super::Privacy,
+    /// Replaces the machine's sockets.
+    #[doc(hidden)]
+    pub backend: Option<std::sync::Arc<dyn super::Backend>>,
 }
 
 impl Connectivity {

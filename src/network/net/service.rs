@@ -232,6 +232,7 @@ impl Service {
         &mut self,
         addrs: &[Multiaddr],
         announce: &[Multiaddr],
+        uses_sockets: bool,
     ) -> Result<(), NetError> {
         let mut waiting = HashSet::new();
         for address in addrs {
@@ -240,7 +241,10 @@ impl Service {
                 in_use: error.kind() == io::ErrorKind::AddrInUse,
                 reason: error.to_string(),
             };
-            check_port_free(address).map_err(failed)?;
+            if uses_sockets {
+                check_port_free(address).map_err(failed)?;
+            }
+
             let listening = self
                 .swarm
                 .listen_on(address.clone())

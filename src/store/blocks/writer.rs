@@ -502,6 +502,7 @@ impl Writer {
                 self.write()?;
             }
             self.core.index_mut().remove(&key);
+            log_deletion(cid);
             self.push_tombstone(key, hash)?;
         }
         Ok(())
@@ -529,6 +530,7 @@ impl Writer {
         }
 
         for UnreachableBlock { key, hash, cid, .. } in unreachable {
+            log_deletion(&cid);
             self.push_tombstone(key, hash)?;
             removed.lock().push(cid);
         }
@@ -756,4 +758,9 @@ impl Writer {
         *self.core.active() = active;
         Ok(())
     }
+}
+
+/// The simulation checks each deletion by this line.
+fn log_deletion(cid: &Cid) {
+    trace!(%cid, "deleting a block");
 }

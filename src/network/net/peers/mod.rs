@@ -31,7 +31,7 @@ pub(super) use self::{
     state::SwarmState,
 };
 use super::{
-    AddressFilter, address, error::NetError, reachability::Reachability, streams::Streams,
+    AddressFilter, Backend, address, error::NetError, reachability::Reachability, streams::Streams,
     transport::tunnels::Tunnels,
 };
 use crate::base::{Multiaddr, PeerId};
@@ -87,6 +87,7 @@ pub struct Peers {
     pub(super) is_public: bool,
     pub(super) unreached: Arc<introduction::Reports>,
     pub(super) tunnels: Tunnels,
+    pub(super) backend: Option<Arc<dyn Backend>>,
 }
 
 impl Peers {

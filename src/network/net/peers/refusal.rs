@@ -36,13 +36,20 @@ impl Peers {
         let probes = known
             .iter()
             .filter_map(socket)
-            .map(|at| timeout(limit, TcpStream::connect(at)));
+            .map(|at| timeout(limit, self.probe(at)));
         let answers = join_all(probes).await;
 
         let refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
         answers
             .iter()
             .any(|answer| matches!(answer, Ok(Err(e)) if refused(e)))
-            && !answers.iter().any(|answer| matches!(answer, Ok(Ok(_))))
+            && !answers.iter().any(|answer| matches!(answer, Ok(Ok(()))))
+    }
+
+    async fn probe(&self, at: SocketAddr) -> io::Result<()> {
+        match &self.backend {
+            Some(backend) => backend.probe(at).await,
+            None => TcpStream::connect(at).await.map(drop),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels.
 //! With a swarm key, TCP is the only direct transport.
 
+pub(super) mod backend;
 pub(super) mod bandwidth;
 pub(super) mod certificate;
 mod dnsaddr;
@@ -24,7 +25,7 @@ use libp2p::{
     Transport,
     core::{
         ConnectedPoint,
-        muxing::StreamMuxerBox,
+        muxing::{StreamMuxer, StreamMuxerBox},
         transport::{Boxed, map::Map, timeout::TransportTimeout},
         upgrade::Version,
     },
@@ -61,40 +62,14 @@ pub(super) fn build(
     bandwidth: &Arc<Bandwidth>,
 ) -> Result<(Connections, Option<relay::client::Behaviour>), NetError> {
     let security = Security::new(&options.keypair)?;
-    let inner = match &connectivity.swarm_key {
-        Some(key) => {
-            let key = key.config();
-            let private = tcp().and_then(move |socket, _| key.handshake(socket));
-            named(&book, encrypted(private, &security, bandwidth))
-        }
-        None => {
-            let handshakes =
-                Handshakes::new(&options.keypair, options.limits.streams_per_connection).map_err(
-                    |error| NetError::Setup {
-                        reason: error.to_string(),
-                    },
-                )?;
-            let quic = Quic::new(&options.keypair, handshakes);
+    let inner = match &connectivity.backend {
+        Some(backend) => {
+            let local = options.keypair.public().to_peer_id();
             let counters = bandwidth.clone();
-            let quic = quic.map(move |(peer, muxer), _| {
-                (
-                    peer,
-                    StreamMuxerBox::new(RawStreams(counters.count(peer, muxer))),
-                )
-            });
-            let quic = quic.boxed();
-
-            let direct = encrypted(tcp(), &security, bandwidth).or_transport(quic);
-            let direct = named(&book, direct.map(|either, _| either.into_inner()).boxed());
-
-            // WebSocket is layered above DNS, because it needs the name to check a certificate.
-            let mut websocket = websocket::Config::new(named(&book, tcp().boxed()));
-            if let Some(certificate) = &connectivity.certificate {
-                websocket.set_tls_config(certificate.config());
-            }
-            let both = encrypted(websocket, &security, bandwidth).or_transport(direct);
-            both.map(|either, _| either.into_inner()).boxed()
+            let count = move |(peer, muxer), _| counted(peer, muxer, &counters);
+            backend.transport(local).map(count).boxed()
         }
+        None => sockets(options, connectivity, &security, &book, bandwidth)?,
     };
 
     let mut inner = Dnsaddr::new(inner).boxed();
@@ -122,6 +97,57 @@ pub(super) fn build(
         TransportTimeout::new(gate, options.limits.dial_timeout).boxed(),
         client,
     ))
+}
+
+/// The transports that use the machine's sockets.
+fn sockets(
+    options: &NetOptions,
+    connectivity: &Connectivity,
+    security: &Security,
+    book: &Arc<AddressBook>,
+    bandwidth: &Arc<Bandwidth>,
+) -> Result<Connections, NetError> {
+    Ok(match &connectivity.swarm_key {
+        Some(key) => {
+            let key = key.config();
+            let private = tcp().and_then(move |socket, _| key.handshake(socket));
+            named(book, encrypted(private, security, bandwidth))
+        }
+        None => {
+            let handshakes =
+                Handshakes::new(&options.keypair, options.limits.streams_per_connection).map_err(
+                    |error| NetError::Setup {
+                        reason: error.to_string(),
+                    },
+                )?;
+            let quic = Quic::new(&options.keypair, handshakes);
+            let counters = bandwidth.clone();
+            let quic = quic.map(move |(peer, muxer), _| counted(peer, muxer, &counters));
+            let quic = quic.boxed();
+
+            let direct = encrypted(tcp(), security, bandwidth).or_transport(quic);
+            let direct = named(book, direct.map(|either, _| either.into_inner()).boxed());
+
+            // WebSocket is layered above DNS, because it needs the name to check a certificate.
+            let mut websocket = websocket::Config::new(named(book, tcp().boxed()));
+            if let Some(certificate) = &connectivity.certificate {
+                websocket.set_tls_config(certificate.config());
+            }
+            let both = encrypted(websocket, security, bandwidth).or_transport(direct);
+            both.map(|either, _| either.into_inner()).boxed()
+        }
+    })
+}
+
+/// Adds what every connection has: raw streams, and the counting of its bytes.
+fn counted<M>(peer: PeerId, muxer: M, bandwidth: &Arc<Bandwidth>) -> (PeerId, StreamMuxerBox)
+where
+    M: StreamMuxer + Send + Unpin + 'static,
+    M::Substream: Send + Unpin + 'static,
+    M::Error: Send + Sync + 'static,
+{
+    let muxer = RawStreams(bandwidth.count(peer, muxer));
+    (peer, StreamMuxerBox::new(muxer))
 }
 
 fn tcp() -> Map<tcp::tokio::Transport, fn(TcpStream, ConnectedPoint) -> TcpStream> {
@@ -159,11 +185,6 @@ where
 
     let counters = bandwidth.clone();
     upgraded
-        .map(move |(peer, muxer), _| {
-            (
-                peer,
-                StreamMuxerBox::new(RawStreams(counters.count(peer, muxer))),
-            )
-        })
+        .map(move |(peer, muxer), _| counted(peer, muxer, &counters))
         .boxed()
 }
