@@ -38,7 +38,7 @@ while [ $# -gt 0 ]; do
 done
 if [[ " ${flags[*]} " != *" --crate-type lib "* || $CARGO_CRATE_NAME = test_support ]]; then
   [ "$INSPECT" != clippy ] || exec clippy-driver "${flags[@]}" --emit=dep-info,metadata --out-dir "$out" -D warnings
-elif [ "$INSPECT" = docs ]; then
+elif [[ $INSPECT = docs && $CARGO_CRATE_NAME != simulation ]]; then
   read -ra more <<<"$INSPECT_FLAGS"
   # Only rustdoc gets unstable features, for its JSON: setting them for the compiler would rebuild every dependency.
   RUSTC_BOOTSTRAP=1 exec rustdoc "${flags[@]}" --out-dir "$INSPECT_OUT" -D warnings "${more[@]}"

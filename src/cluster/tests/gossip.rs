@@ -119,63 +119,6 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; .ci/run slow runs it"]
-async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
-    let master = Node::founder().await;
-    let leecher = Node::joined(&master, Role::Leecher).await;
-    let submit = async || {
-        leecher
-            .cluster
-            .submit("noop", None, BTreeMap::new(), Via::Gossip, 4 * TIMEOUT)
-            .await
-            .unwrap()
-    };
-    let outcome = async |task: Submitted| {
-        leecher
-            .cluster
-            .wait_outcome(task.id, 4 * TIMEOUT)
-            .await
-            .unwrap()
-            .body
-    };
-
-    // One task ends during the cut, and one is submitted during it.
-    master.data.gate.send_replace(false);
-    let before = submit().await;
-    master.net.peers().block(leecher.net.local_peer());
-    poll("the cut", async || {
-        leecher.net.peers().connected().is_empty().then_some(())
-    })
-    .await;
-
-    master.data.gate.send_replace(true);
-    let mut both =
-        Box::pin(async { tokio::join!(outcome(before), async { outcome(submit().await).await }) });
-    assert!(
-        tokio::time::timeout(Duration::from_secs(60), &mut both)
-            .await
-            .is_err(),
-        "receipts passed the cut"
-    );
-
-    master.net.peers().unblock(leecher.net.local_peer());
-    for body in <[_; 2]>::from(both.await) {
-        assert!(
-            matches!(
-                body,
-                ReceiptBody::Outcome {
-                    state: TaskState::Completed,
-                    ..
-                }
-            ),
-            "{body:?}"
-        );
-    }
-    assert_eq!(master.data.runs.load(Ordering::SeqCst), 2);
-    stop_all([leecher, master]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
     let master = Node::founder().await;
     let link = master.cluster.link().unwrap();

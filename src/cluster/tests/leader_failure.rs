@@ -111,44 +111,6 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     stop_all(masters.into_iter().chain([worker, leecher])).await;
 }
 
-/// One of three masters is left, the leader or a follower: there is no leader until a second one is
-/// back.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; .ci/run slow runs it"]
-async fn without_a_majority_the_status_has_no_leader() {
-    for leader_stays in [true, false] {
-        let first = Node::founder().await;
-        let second = Node::joined(&first, Role::Master).await;
-        let third = Node::joined(&second, Role::Master).await;
-        until(&second, "three voters", |s| {
-            voters(s) == 3 && s.leader.is_some()
-        })
-        .await;
-
-        let stays = |m: &Node| m.cluster.raft().unwrap().status().is_leader == leader_stays;
-        let mut masters = vec![first, second, third];
-        masters.sort_by_key(|m| !stays(m));
-        let others = masters.split_off(1);
-        let survivor = masters.remove(0);
-        assert!(stays(&survivor));
-
-        let mut dirs = Vec::new();
-        for node in others {
-            dirs.push(node.stop().await);
-        }
-        let alone = until(&survivor, "no leader", |s| s.leader.is_none()).await;
-        assert_eq!(alone.members.len(), 3);
-
-        let back = Node::start_in(dirs.remove(0)).await;
-        until(&survivor, "a leader", |s| s.leader.is_some()).await;
-        until(&back, "a leader at the one that is back", |s| {
-            s.leader.is_some()
-        })
-        .await;
-        stop_all([back, survivor]).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run long runs it"]
 async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {

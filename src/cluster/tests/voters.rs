@@ -152,28 +152,3 @@ async fn five_masters_join_at_once_and_one_of_six_stands_by() {
     }
     stop_all(others.into_iter().chain([first])).await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; .ci/run slow runs it"]
-async fn a_standby_master_takes_the_vote_of_a_dead_one() {
-    let first = Node::founder().await;
-    let second = Node::joined(&first, Role::Master).await;
-    let dead = Node::joined(&first, Role::Master).await;
-    until(&first, "three voters", |status| voters(status) == 3).await;
-    let standby = Node::joined(&first, Role::Master).await;
-    let peer = standby.net.local_peer();
-    let dead_peer = dead.net.local_peer();
-
-    dead.stop().await;
-    let mut status = standby.cluster.raft().unwrap().watch();
-    let grace = Duration::from_millis(plan::voters::LOST_FOR_GOOD_MS);
-    let replaced = status.wait_for(|status| {
-        let votes = |peer| status.voters.iter().any(|(_, info)| info.peer == peer);
-        votes(peer) && !votes(dead_peer)
-    });
-    tokio::time::timeout(grace + TIMEOUT, replaced)
-        .await
-        .unwrap()
-        .unwrap();
-    stop_all([standby, second, first]).await;
-}

@@ -28,50 +28,6 @@ fn complete(daemon: &Daemon, cid: &str, key: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn losing_a_whole_zone_loses_no_pin() {
-    let folder = tempfile::tempdir().unwrap();
-    let zone = |name| [("IPFS_KIT_NODE_ZONE", name)];
-    let leader = founder(&folder.path().join("master-a"), &zone("a"));
-    leader.json_line("cluster config set pins.repair_delay 1");
-    let masters = ["b", "c"].map(|name| member(&leader, name, "master", &zone(name)));
-    // Without zones, half of the pins would have both copies on these.
-    let doomed = ["a1", "a2", "a3"].map(|name| member(&leader, name, "worker", &zone("a")));
-    let _survivor = member(&leader, "b1", "worker", &zone("b"));
-    leader.status_when("all masters vote", |status| {
-        with_role(status, "master")
-            .iter()
-            .all(|m| m["voter"] == true)
-    });
-
-    let cids = Vec::from_iter((0..20).map(|n| add(&doomed[0], format!("file {n}"))));
-    let pin = Vec::from_iter(
-        ["cluster", "pin", "add", "--name", "kept"]
-            .into_iter()
-            .chain(cids.iter().map(String::as_str)),
-    );
-    // On a loaded machine the masters may be between two leaders.
-    retry_loudly("they are pinned", || doomed[0].run(&pin).status.success());
-    for cid in cids.iter() {
-        until("both zones have it", || {
-            complete(&leader, cid, "zone") == ["a", "b"]
-        });
-    }
-
-    drop((leader, doomed));
-    for (n, cid) in cids.iter().enumerate() {
-        until("two other zones have it", || {
-            complete(&masters[0], cid, "zone") == ["b", "c"]
-        });
-        assert_eq!(
-            masters[1].ok(&["--offline", "cat", cid]),
-            format!("file {n}").as_bytes()
-        );
-    }
-    assert_eq!(listed(&masters[1], "--name kept").len(), cids.len());
-}
-
-#[test]
 #[ignore = "slow; .ci/run long runs it"]
 fn a_larger_worker_gets_more_copies() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,223 @@
+//! What must be true after the faults: copies, health and space come back, and all work ends.
+
+use std::time::Duration;
+
+use ipfs_kit_common::base::{Cid, Role};
+use serde_json::json;
+
+use super::{health, holds, tasks};
+use crate::{
+    chance::Chance,
+    clients::{pins, registers, versions},
+    kernel::now,
+    member::{Member, Reply},
+    network::{Link, network},
+    world::{World, list, require, text},
+};
+
+/// How long the cluster has for each step, in seconds.
+const REPAIR_TIME: u64 = 30 * 60;
+/// `storage.reclaim_after`, and time for the sweeps that follow it, in seconds.
+const GRACE_TIME: u64 = 100 * 60;
+/// Only a run of this length waits for the grace time.
+const LONG_RUN: Duration = Duration::from_secs(60 * 60);
+/// How much of a disk must be free for a write, beside its user's own content.
+const USABLE_PERCENT: u64 = 70;
+
+pub async fn check(world: &World, chance: &mut Chance) {
+    // Fast links shorten the run.
+    for member in &world.members {
+        let delay = member.plan.link.delay;
+        network().set_link(member.host, Link { delay, ..Link::LAN });
+    }
+    world.calm().await;
+
+    for call in ["Pin", "Setting change"] {
+        if world.successes(call) == 0 {
+            violation!("no {call} was acknowledged, so the run has shown nothing");
+        }
+    }
+
+    remove_users_content(world).await;
+    check_recovery(world, chance).await;
+
+    versions::complete_history(world).await;
+    registers::read(world, &world.members[0]).await.unwrap();
+    world.history.borrow().save();
+
+    remove_clusters_content(world).await;
+    check_space(world, chance).await;
+}
+
+async fn check_recovery(world: &World, chance: &mut Chance) {
+    let master = world.any_master(chance);
+    let leecher = world.members.last().unwrap();
+
+    let have_copies = async || {
+        let ledger = world.ledger.borrow();
+        ledger
+            .cluster_holds()
+            .try_for_each(|hold| health::has_copies(world, hold))
+    };
+    world
+        .eventually("all holds have their copies", REPAIR_TIME, have_copies)
+        .await;
+    let have_ended = async || tasks::have_ended(world, master).await;
+    world
+        .eventually("all tasks and jobs have ended", REPAIR_TIME, have_ended)
+        .await;
+    holds::check_listing(world, master).await;
+
+    let expired = world.ledger.borrow().expired_before(now());
+    let have_expired = async || {
+        let listed = holds::listed_pins(master).await?;
+        let late: Vec<_> = expired
+            .iter()
+            .filter(|root| listed.contains(*root))
+            .collect();
+        require(late.is_empty(), || format!("{late:?}"))
+    };
+    let seconds = REPAIR_TIME + world.plan.duration.as_secs();
+    world
+        .eventually("expired pins are removed", seconds, have_expired)
+        .await;
+
+    let dag = world.ledger.borrow().any_cluster_dag(chance);
+    if let Some(dag) = dag
+        && let Err(error) = pins::pull(world, leecher, &dag.root).await
+        && world
+            .ledger
+            .borrow()
+            .cluster_holds()
+            .any(|hold| hold.dag.root == dag.root)
+    {
+        violation!("after the faults, {} cannot be read: {error}", dag.root);
+    }
+    if let Err(error) =
+        versions::push_dataset(world, world.any_writer(chance), 50_000, chance).await
+    {
+        violation!("after the faults, a push fails: {error}");
+    }
+}
+
+/// Removes the local pins and folders that failed calls have left.
+async fn remove_users_content(world: &World) {
+    for member in &world.members {
+        let listed = member
+            .kubo("/api/v0/pin/ls", &[("type", "recursive")])
+            .await
+            .unwrap();
+        let roots = listed[0]["Keys"].as_object().into_iter().flatten();
+        for (root, _) in roots {
+            // Other holds are listed too, and cannot be removed here.
+            let _ = pins::remove_local_pin(world, member, root).await;
+        }
+
+        let listed = member.kubo("/api/v0/files/ls", &[]).await.unwrap();
+        for entry in listed[0]["Entries"].as_array().into_iter().flatten() {
+            let path = format!("/{}", text(&entry["Name"]));
+            let query = [("arg", &path[..]), ("recursive", "true")];
+            member.kubo("/api/v0/files/rm", &query).await.unwrap();
+        }
+    }
+}
+
+async fn remove_clusters_content(world: &World) {
+    let master = &world.members[0];
+    world.ledger.borrow_mut().release_all();
+    note!("removing all content");
+
+    let remove_all = async || {
+        let jobs = master.get("/api/v2/jobs", &[]).await?;
+        for job in list(&jobs["jobs"]) {
+            let id = text(&job["id"]);
+            let _ = master.kubo("/api/v2/jobs/cancel", &[("id", &id)]).await;
+            master.kubo("/api/v2/jobs/rm", &[("id", &id)]).await?;
+        }
+
+        for kind in ["dataset", "model"] {
+            let names = master.get("/api/v2/registry", &[("kind", kind)]).await?;
+            for version in list(&names["versions"]) {
+                let request =
+                    json!({"kind": kind, "reference": version["name"], "all": true, "force": true});
+                master.post("/api/v2/registry/rm", request).await?;
+            }
+        }
+        remove_pins(master).await
+    };
+    world
+        .eventually("all content is removed", REPAIR_TIME, remove_all)
+        .await;
+
+    let is_healthy = async || health::is_healthy(master).await;
+    world
+        .eventually("the cluster is healthy", REPAIR_TIME, is_healthy)
+        .await;
+}
+
+/// Succeeds once there was no pin left to remove. That includes the pins of interrupted uploads.
+async fn remove_pins(master: &Member) -> Reply<()> {
+    let listed = master
+        .get("/api/v2/cluster/pins", &[("details", "true")])
+        .await?;
+    let pins = listed["pins"].as_array().cloned().unwrap_or_default();
+    for pin in &pins {
+        let request = json!({"cids": [pin["cid"]], "owner": pin["owner"]});
+        master.post("/api/v2/cluster/pins/rm", request).await?;
+    }
+    require(pins.is_empty(), || listed.to_string())
+}
+
+/// No user collects garbage here: the cluster's former content must go by itself.
+async fn check_space(world: &World, chance: &mut Chance) {
+    if world.plan.duration >= LONG_RUN {
+        tokio::time::sleep(Duration::from_secs(GRACE_TIME)).await;
+        for member in &world.members {
+            let (_, former_bytes) = stored_bytes(world, member).await;
+            if former_bytes > 0 {
+                violation!(
+                    "after the grace time, {} keeps {former_bytes} bytes",
+                    member.name()
+                );
+            }
+        }
+    }
+
+    for member in &world.members {
+        let (other_bytes, _) = stored_bytes(world, member).await;
+        let usable_bytes = member.plan.disk_bytes * USABLE_PERCENT / 100;
+        let folder = world
+            .library
+            .folder(usable_bytes.saturating_sub(other_bytes), chance)
+            .await;
+
+        let what = format!("{} has room for {} bytes", member.name(), folder.dag.bytes);
+        let add = async || {
+            let added = pins::add(world, member, &folder).await;
+            if added.is_err() {
+                tokio::time::sleep(Duration::from_secs(60)).await;
+            }
+            added
+        };
+        if other_bytes < usable_bytes {
+            world.eventually(&what, REPAIR_TIME, add).await;
+        }
+    }
+}
+
+/// The bytes on a member that the cluster was never given, and those that it was.
+async fn stored_bytes(world: &World, member: &Member) -> (u64, u64) {
+    let blocks = member.stored_blocks().await;
+    let ledger = world.ledger.borrow();
+
+    let total: u64 = blocks.iter().map(|(_, bytes)| bytes).sum();
+    let is_former = |block: Cid| {
+        let is_own = member.role() == Role::Leecher && ledger.leechers_blocks.contains(&block);
+        ledger.cluster_blocks.contains(&block) && !is_own
+    };
+    let former = blocks
+        .iter()
+        .filter(|(cid, _)| is_former(holds::key_of(cid)));
+    let former_bytes = former.map(|(_, bytes)| bytes).sum();
+    (total - former_bytes, former_bytes)
+}

@@ -1,0 +1,218 @@
+//! Calls that pin, read and remove content.
+
+use std::{fs, time::Duration};
+
+use ipfs_kit_common::base::Role;
+use serde_json::json;
+
+use super::content::{Dag, Folder, recursive};
+use crate::{
+    chance::Chance,
+    checks::holds::{self, Hold, Owner, block_key},
+    kernel::now,
+    member::{Member, Reply},
+    world::{World, require, text},
+};
+
+const PINS: &str = "/api/v2/cluster/pins";
+/// How much earlier than asked a pin may expire, by a clock that drifts.
+const EXPIRY_MARGIN_PERCENT: u32 = 5;
+
+/// Adds a folder, which pins it on the member.
+pub async fn add(world: &World, member: &Member, folder: &Folder) -> Reply<()> {
+    let path = folder.path.clone();
+    let adding = member.call(|client| async move { client.add(&path, &recursive(), |_| ()).await });
+    assert_eq!(adding.await?.cid, folder.dag.root);
+
+    let hold = Hold::new(folder.dag.clone(), Owner::Member(member.host));
+    holds::acknowledge(world, hold);
+    Ok(())
+}
+
+pub async fn remove_local_pin(world: &World, member: &Member, root: &str) -> Reply<()> {
+    world
+        .ledger
+        .borrow_mut()
+        .release(root, &Owner::Member(member.host));
+    member
+        .kubo("/api/v0/pin/rm", &[("arg", root)])
+        .await
+        .map(drop)
+}
+
+pub async fn pin(
+    world: &World,
+    member: &Member,
+    bytes: u64,
+    lifetime: Option<Duration>,
+    chance: &mut Chance,
+) -> Reply<String> {
+    let folder = world.library.folder(bytes, chance).await;
+    let root = &folder.dag.root;
+    add(world, member, &folder).await?;
+
+    let mut hold = Hold::new(folder.dag.clone(), Owner::Pin);
+    let mut request = json!({"cids": [root]});
+    if let Some(lifetime) = lifetime {
+        request["expire_in"] = format!("{}s", lifetime.as_secs()).into();
+        hold.needed_until = now() + lifetime * (100 - EXPIRY_MARGIN_PERCENT) / 100;
+        hold.expires = Some(now() + lifetime);
+    }
+
+    // A leecher's user asks another member to pin it, and is then the only source.
+    let writer = match member.role() {
+        Role::Leecher => {
+            world
+                .ledger
+                .borrow_mut()
+                .leechers_blocks
+                .extend(&folder.dag.blocks);
+            world.any_writer(chance)
+        }
+        _ => member,
+    };
+    let pinned = writer.post(PINS, request).await;
+    if pinned.is_ok() {
+        holds::acknowledge(world, hold);
+    }
+
+    let unpinned = remove_local_pin(world, member, root).await;
+    pinned.and(unpinned)?;
+    Ok(format!("{root}, {bytes} bytes, lifetime {lifetime:?}"))
+}
+
+/// Pins a folder of other pins, and removes those at once.
+pub async fn gather(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let count = 2 + chance.below(4);
+    let parts = world.ledger.borrow_mut().borrow_pins(count, chance);
+    require(!parts.is_empty(), || "there is no pin".into())?;
+
+    let request = |root: &str| (PINS, json!({"cids": [root]}));
+    let root = pin_folder_of(world, member, &parts, request).await;
+    world.ledger.borrow_mut().give_back(&parts);
+
+    let root = root?;
+    let roots: Vec<&str> = parts.iter().map(|part| &part.root[..]).collect();
+    for root in &roots {
+        world.ledger.borrow_mut().release(root, &Owner::Pin);
+    }
+    member
+        .post("/api/v2/cluster/pins/rm", json!({"cids": roots}))
+        .await?;
+    Ok(format!("{root} of {roots:?}"))
+}
+
+/// Moves a pin to a folder that contains its content.
+pub async fn update(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let parts = world.ledger.borrow_mut().borrow_pins(1, chance);
+    let old = &parts.first().ok_or("there is no pin")?.root;
+
+    // Whether or not the call takes effect, one of the two pins needs the old blocks.
+    let request = |root: &str| {
+        world.ledger.borrow_mut().may_be_replaced(old);
+        (
+            "/api/v2/cluster/pins/update",
+            json!({"from": old, "to": root}),
+        )
+    };
+    let root = pin_folder_of(world, member, &parts, request).await;
+
+    let mut ledger = world.ledger.borrow_mut();
+    ledger.give_back(&parts);
+    let root = root?;
+    ledger.release(old, &Owner::Pin);
+    Ok(format!("{old} to {root}"))
+}
+
+/// Makes a folder of `parts` in the files tree, which fetches only their roots, and sends the
+/// request that pins it.
+async fn pin_folder_of(
+    world: &World,
+    member: &Member,
+    parts: &[Dag],
+    request: impl FnOnce(&str) -> (&'static str, serde_json::Value),
+) -> Reply<String> {
+    let path = format!("/{}", world.library.next_number());
+    member
+        .kubo("/api/v0/files/mkdir", &[("arg", &path)])
+        .await?;
+
+    let pinning = async {
+        for part in parts {
+            let from = format!("/ipfs/{}", part.root);
+            let to = format!("{path}/{}", world.library.next_number());
+            member
+                .kubo("/api/v0/files/cp", &[("arg", &from), ("arg", &to)])
+                .await?;
+        }
+        let stat = member.kubo("/api/v0/files/stat", &[("arg", &path)]).await?;
+        let root = text(&stat[0]["Hash"]);
+
+        let (route, body) = request(&root);
+        member.post(route, body).await?;
+
+        let below = parts.iter().flat_map(|part| part.blocks.clone());
+        let dag = Dag {
+            blocks: below.chain([block_key(&root)]).collect(),
+            bytes: parts.iter().map(|part| part.bytes).sum(),
+            root: root.clone(),
+        };
+        holds::acknowledge(world, Hold::new(dag, Owner::Pin));
+        Ok(root)
+    };
+    let root = pinning.await;
+
+    // The end of the run removes a folder that stays.
+    let query = [("arg", &path[..]), ("recursive", "true")];
+    let _ = member.kubo("/api/v0/files/rm", &query).await;
+    root
+}
+
+/// Removes a pin of the cluster, or a version of a dataset.
+pub async fn remove_any(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let hold = world.ledger.borrow_mut().release_any(chance);
+    let Hold { dag, owner, .. } = hold.ok_or("there is nothing to remove")?;
+
+    let (route, request) = match owner {
+        Owner::Version(reference) => {
+            let request = json!({"kind": "dataset", "reference": reference});
+            ("/api/v2/registry/rm", request)
+        }
+        _ => ("/api/v2/cluster/pins/rm", json!({"cids": [dag.root]})),
+    };
+    member.post(route, request).await?;
+    note!("{} is removed", dag.root);
+    Ok(dag.root)
+}
+
+pub async fn pull_any(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let dag = world.ledger.borrow().any_cluster_dag(chance);
+    let root = dag.ok_or("there is nothing to pull")?.root;
+    pull(world, member, &root).await?;
+    Ok(root)
+}
+
+pub async fn pull(world: &World, member: &Member, root: &str) -> Reply<()> {
+    let path = world.library.new_path();
+    let (root, out) = (root.to_owned(), path.clone());
+    let getting = member.call(|client| async move { client.get(&root, &out, |_| ()).await });
+
+    let written = getting.await;
+    let _ = fs::remove_dir_all(path);
+    written.map(drop)
+}
+
+/// Adds so much that the member must make room, and removes it again.
+pub async fn fill(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let bytes = member.plan.disk_bytes * chance.pick(&[30, 50, 70]) / 100;
+    let folder = world.library.folder(bytes, chance).await;
+
+    let added = add(world, member, &folder).await;
+    if added.is_ok() {
+        world.pause(chance.seconds(1, 60)).await;
+        remove_local_pin(world, member, &folder.dag.root).await?;
+    }
+
+    member.kubo("/api/v0/repo/gc", &[]).await?;
+    added.map(|()| format!("{bytes} bytes"))
+}

@@ -1,0 +1,272 @@
+//! One member: a machine, its repo, and the real node that runs there.
+
+use std::{
+    cell::{Cell, RefCell},
+    fs,
+    future::pending,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::FutureExt;
+use ipfs_kit_common::base::{Cid, PeerId, Role};
+use ipfs_kit_network::net::Connectivity;
+use ipfs_kit_server::{
+    http::{Client, ClientError},
+    node::Node,
+};
+use ipfs_kit_services::config::{Config, Join, PinOptions};
+use ipfs_kit_store::store::Blocks;
+use serde_json::Value;
+use tokio::{runtime::Handle, sync::oneshot, time::timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    kernel::{Machine, Process},
+    network::{self, Interface, network},
+    plan::MemberPlan,
+};
+
+/// After this time a user gives a call up. It may still take effect.
+const PATIENCE: Duration = Duration::from_secs(15 * 60);
+
+/// The reply to a call, or the text of its error.
+pub type Reply<T> = Result<T, String>;
+
+pub struct Member {
+    pub plan: MemberPlan,
+    pub host: usize,
+    pub machine: &'static Machine,
+    repo: PathBuf,
+    daemon: RefCell<Option<Daemon>>,
+    /// The store of the latest daemon. After a crash, its index still tells what the disk has.
+    blocks: RefCell<Option<Blocks>>,
+    peer: Cell<Option<PeerId>>,
+    /// Whether a fault has chosen this member and not yet ended.
+    pub is_victim: Cell<bool>,
+    /// Whether it is stopped, frozen or cut off from all others.
+    pub is_away: Cell<bool>,
+}
+
+#[derive(Clone)]
+struct Daemon {
+    process: &'static Process,
+    runtime: Handle,
+    node: Node,
+    client: Client,
+    killed: CancellationToken,
+}
+
+impl Member {
+    pub fn new(plan: MemberPlan, folder: &Path) -> Member {
+        Member {
+            host: network().add_host(plan.link),
+            machine: Machine::new(plan.name.clone()),
+            repo: folder.join(&plan.name),
+            plan,
+            daemon: RefCell::new(None),
+            blocks: RefCell::new(None),
+            peer: Cell::new(None),
+            is_victim: Cell::new(false),
+            is_away: Cell::new(true),
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.plan.name
+    }
+
+    pub fn role(&self) -> Role {
+        self.plan.role
+    }
+
+    pub fn peer(&self) -> PeerId {
+        self.peer.get().expect("the member has been started")
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.daemon.borrow().is_some()
+    }
+
+    /// Starts the node with the default settings, but for its zone and the size of its disk.
+    pub async fn start(&self) {
+        let mut config = Config::new(&self.repo);
+        config.storage.max = Some(self.plan.disk_bytes);
+        let mut connectivity = Connectivity::default();
+        connectivity.backend = Some(Arc::new(Interface(self.host)));
+        let pins = PinOptions {
+            zone: self.plan.zone.clone(),
+            ..PinOptions::default()
+        };
+        let builder = Node::builder()
+            .config(config)
+            .swarm(vec![network::address(self.host)])
+            .connectivity(connectivity)
+            .pins(pins)
+            .cluster_settings(["storage.max"].into());
+
+        let (started, start) = oneshot::channel();
+        let process = Process::start(self.machine, move || {
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            runtime.enable_time().build().unwrap().block_on(async {
+                let node = builder.start().await.expect("the node starts");
+                let client = Client::in_process(node.clone());
+                let _ = started.send((Handle::current(), node.clone(), client.clone()));
+                pending::<()>().await;
+            });
+        });
+
+        let (runtime, node, client) = start.await.unwrap();
+        self.peer.set(Some(node.peer_id()));
+        self.blocks.replace(Some(node.repo().blocks().clone()));
+        self.daemon.replace(Some(Daemon {
+            process,
+            runtime,
+            node,
+            client,
+            killed: CancellationToken::new(),
+        }));
+        self.is_away.set(false);
+    }
+
+    pub async fn join(&self, master: &Member, token: String) -> Reply<()> {
+        let join = Join {
+            addresses: vec![network::address(master.host)],
+            token,
+            role: None,
+        };
+        let joining = self.run(|daemon| async move { daemon.node.join(&join).await });
+        joining.await?.map_err(|error| error.to_string())
+    }
+
+    /// As SIGTERM.
+    pub async fn stop(&self) {
+        let stopping = self.run(|daemon| async move { daemon.node.stop().await });
+        stopping.await.expect("the node stops");
+        self.kill();
+    }
+
+    /// As SIGKILL.
+    pub fn kill(&self) {
+        let daemon = self.daemon.take().expect("the node is running");
+        daemon.process.kill(&self.repo);
+        daemon.killed.cancel();
+        network::close_sockets(self.host);
+        self.is_away.set(true);
+    }
+
+    /// Empties the disk of a member that is not running.
+    pub fn wipe(&self) {
+        self.blocks.replace(None);
+        fs::remove_dir_all(&self.repo).unwrap();
+    }
+
+    pub fn process(&self) -> &'static Process {
+        self.daemon.borrow().as_ref().unwrap().process
+    }
+
+    /// Whether the block is on this member's disk.
+    pub fn stores(&self, cid: &Cid) -> bool {
+        let blocks = self.blocks.borrow();
+        let has = |blocks: &Blocks| blocks.has(cid).now_or_never().unwrap().unwrap();
+        blocks.as_ref().is_some_and(has)
+    }
+
+    /// All blocks on the disk of this running member, with their sizes.
+    pub async fn stored_blocks(&self) -> Vec<(Cid, u64)> {
+        let blocks = self.blocks.borrow().clone().unwrap();
+        let mut all = Vec::new();
+        let mut cursor = None;
+        loop {
+            let (cids, next) = blocks.list(cursor, 1_000).await.unwrap();
+            for cid in cids {
+                let size = blocks.size(&cid).await.unwrap();
+                all.extend(size.map(|size| (cid, size.into())));
+            }
+
+            cursor = next;
+            if cursor.is_none() {
+                return all;
+            }
+        }
+    }
+
+    /// Runs a user's command on this machine, through the routes of the API.
+    pub async fn call<T, F>(&self, command: impl FnOnce(Client) -> F) -> Reply<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    {
+        let reply = self.run(|daemon| command(daemon.client)).await?;
+        reply.map_err(|error| error.to_string())
+    }
+
+    pub async fn post(&self, path: &'static str, body: Value) -> Reply<Value> {
+        self.call(|client| async move { client.post_json(path, &body).await })
+            .await
+    }
+
+    pub async fn get(&self, path: &'static str, query: &[(&'static str, &str)]) -> Reply<Value> {
+        let query = owned(query);
+        self.call(|client| async move { client.get_json(path, &borrowed(&query)).await })
+            .await
+    }
+
+    /// Calls a route of Kubo's RPC, and returns the lines of its reply.
+    pub async fn kubo(
+        &self,
+        path: &'static str,
+        query: &[(&'static str, &str)],
+    ) -> Reply<Vec<Value>> {
+        let query = owned(query);
+        self.call(|client| kubo(client, path, query)).await
+    }
+
+    async fn run<T, F>(&self, work: impl FnOnce(Daemon) -> F) -> Reply<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let daemon = self.daemon.borrow().clone();
+        let daemon = daemon.ok_or("the daemon is not running")?;
+        let task = daemon.runtime.spawn(work(daemon.clone()).boxed());
+
+        match daemon
+            .killed
+            .run_until_cancelled(timeout(PATIENCE, task))
+            .await
+        {
+            Some(Ok(result)) => Ok(result.unwrap()),
+            Some(Err(_)) => Err("the user has given up".into()),
+            None => Err("the daemon has ended".into()),
+        }
+    }
+}
+
+type Query = Vec<(&'static str, String)>;
+
+fn owned(query: &[(&'static str, &str)]) -> Query {
+    let pairs = query.iter();
+    pairs
+        .map(|(name, value)| (*name, value.to_string()))
+        .collect()
+}
+
+fn borrowed(query: &Query) -> Vec<(&'static str, &str)> {
+    let pairs = query.iter();
+    pairs.map(|(name, value)| (*name, value.as_str())).collect()
+}
+
+pub async fn kubo(
+    client: Client,
+    path: &'static str,
+    query: Query,
+) -> Result<Vec<Value>, ClientError> {
+    let mut lines = client.call_kubo(path, &borrowed(&query)).await?.lines();
+    let mut values = Vec::new();
+    while let Some(value) = lines.next().await? {
+        values.push(value);
+    }
+    Ok(values)
+}
