@@ -14,6 +14,9 @@ use crate::{
 };
 
 const DAY_MS: u64 = 86_400_000;
+/// The limits of a drift, within which the cluster must work as without one.
+const MAX_DRIFT_MS: u64 = 10_000;
+const MAX_DRIFT_PPM: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fault {
@@ -33,7 +36,7 @@ pub enum Fault {
     SlowDisk,
     /// The wall clock is wrong by minutes to a year.
     ClockJump,
-    /// The wall clock runs up to 2 % fast or slow, until it is set again.
+    /// The wall clock runs fast or slow, until it is set again.
     ClockDrift,
 }
 
@@ -71,11 +74,16 @@ pub async fn run(world: &World, mut chance: Chance) {
         let duration = chance.seconds(2, run_seconds / 3);
         note!("{fault:?} of {} for {duration:?}", victim.name());
         victim.is_victim.set(true);
-        world.begin_fault();
+        let is_excuse = fault != Fault::ClockDrift;
+        if is_excuse {
+            world.begin_fault();
+        }
 
         cause(world, fault, victim, duration, &mut chance).await;
 
-        world.end_fault();
+        if is_excuse {
+            world.end_fault();
+        }
         victim.is_victim.set(false);
         world.count(format!("{fault:?}"), true);
         note!("{fault:?} of {} has ended", victim.name());
@@ -159,7 +167,9 @@ async fn cause(
             victim.machine.set_clock(0, 0);
         }
         Fault::ClockDrift => {
-            let drift_ppm = chance.pick(&[1, -1]) * chance.scale(500, 20_000) as i64;
+            let error_ms = chance.scale(100, MAX_DRIFT_MS);
+            let ppm = (error_ms * 1_000 / duration.as_secs()).min(MAX_DRIFT_PPM);
+            let drift_ppm = chance.pick(&[1, -1]) * ppm as i64;
             note!("the clock drifts by {drift_ppm} ppm");
             victim.machine.set_clock(0, drift_ppm);
             lasting.await;

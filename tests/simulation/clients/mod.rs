@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::{
     chance::Chance,
+    kernel::now,
     member::{Member, Reply},
     plan::MIB,
     world::{World, list, require},
@@ -71,10 +72,17 @@ pub async fn run(world: &World, mut chance: Chance) {
             continue;
         }
 
+        let began = now();
         let reply = make(world, call, member, &mut chance).await;
         world.count(format!("{call:?}"), reply.is_ok());
         match reply {
             Ok(summary) => note!("{call:?} on {}: {summary}", member.name()),
+            Err(error) if error.contains("no leader") && world.is_calm_since(began) => {
+                violation!(
+                    "without a fault, {call:?} on {} fails: {error}",
+                    member.name()
+                )
+            }
             Err(error) => note!("{call:?} on {} failed: {error}", member.name()),
         }
     }
