@@ -6,11 +6,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{
-    Link, Response, RpcRequest, RpcResponse,
-    elections::report_overdue,
-    pipeline,
-    rpc::{self, Call},
-    server,
+    Link, Response, RpcRequest, RpcResponse, elections::report_overdue, pipeline, rpc::Call,
+    server, single_call,
 };
 use crate::base::{
     HasKind, Kind, NodeId, OrderBy, PeerId, random,
@@ -93,13 +90,28 @@ impl Link {
         request: RpcRequest,
         timeout: Duration,
     ) -> PendingCall<'_> {
-        Box::pin(async move {
-            let call = Call {
-                certificate: Some(self.certificate()),
-                ask: request,
-            };
-            rpc::call(&self.net, peer, &call, timeout).await
-        })
+        Box::pin(async move { Ok(self.timed_call(peer, request, timeout).await?.0) })
+    }
+
+    /// As [`Link::call_member`], and also returns how long the response took.
+    pub(super) async fn timed_call(
+        &self,
+        peer: PeerId,
+        request: RpcRequest,
+        timeout: Duration,
+    ) -> Result<(RpcResponse, Duration), ClusterError> {
+        // Only masters get these requests, and answer them from memory.
+        let is_sample = matches!(request, RpcRequest::Hello { .. } | RpcRequest::Level);
+        let call = Call {
+            certificate: Some(self.certificate()),
+            ask: request,
+        };
+
+        let (response, took) = single_call::timed_call(&self.net, peer, &call, timeout).await?;
+        if is_sample {
+            self.round_trips.record(peer, took);
+        }
+        Ok((response, took))
     }
 
     /// Calls one master. A repeatable call ends with a redirect when another master is elected

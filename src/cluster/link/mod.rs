@@ -16,6 +16,7 @@ pub mod pin_messages;
 pub mod pipeline;
 pub mod registry_messages;
 pub mod rollout_messages;
+pub mod round_trips;
 pub mod rpc;
 pub mod server;
 pub mod session;
@@ -40,6 +41,7 @@ use super::{
         clock::Clock,
         member_file::{self, MemberFile, NextRole},
         metrics::ClusterMetrics,
+        round_trips::RoundTrips,
         seen_leechers::SeenLeechers,
     },
     model::{Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo},
@@ -119,6 +121,8 @@ pub struct Link {
     pub peer: PeerId,
     /// Raft's timers, as chosen when the cluster was founded.
     pub timing: Option<Timing>,
+    /// The round trips to the masters.
+    pub(crate) round_trips: RoundTrips,
     /// `Some` on masters only.
     pub master: Option<Master>,
     /// Cancelled when a master reports that this member was removed from the cluster.
@@ -159,6 +163,11 @@ impl Link {
             clock,
             ..
         } = parts.clone();
+        let round_trips = master
+            .as_ref()
+            .map(|master| master.raft.round_trips().clone())
+            .unwrap_or_default();
+
         let link = Link {
             handler: OnceLock::new(),
             peer: net.local_peer(),
@@ -171,6 +180,7 @@ impl Link {
             role: file.role,
             node: file.node,
             timing: file.timing,
+            round_trips,
             master,
             removed: CancellationToken::new(),
             switching: CancellationToken::new(),

@@ -53,17 +53,19 @@ pub async fn call(
     call: &Call,
     limit: Duration,
 ) -> Result<RpcResponse, ClusterError> {
-    boxed_call(net, peer, call, limit).await
+    Ok(timed_call(net, peer, call, limit).await?.0)
 }
 
-fn boxed_call<'a>(
+/// As [`call`], and also returns the time from the request to the start of the response.
+pub(super) fn timed_call<'a>(
     net: &'a Net,
     peer: PeerId,
     call: &'a Call,
     limit: Duration,
-) -> BoxFuture<'a, Result<RpcResponse, ClusterError>> {
+) -> BoxFuture<'a, Result<(RpcResponse, Duration), ClusterError>> {
     Box::pin(async move {
-        let deadline = time::timer_now() + limit;
+        let started = time::timer_now();
+        let deadline = started + limit;
         let timed_out = |limit| ClusterError::Timeout {
             what: format!("a response from {peer}"),
             limit,
@@ -75,21 +77,25 @@ fn boxed_call<'a>(
         {
             // A master of a build without levels is in a cluster at level 0.
             Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
-                return Ok(RpcResponse::Level(0));
+                return Ok((RpcResponse::Level(0), time::timer_now() - started));
             }
             sent => sent?,
         };
 
+        let sent = time::timer_now();
         let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
         let bytes = length
             .await
             .map_err(|_| timed_out(limit))??
             .ok_or(NetError::Closed { peer })?;
+        let took = time::timer_now().duration_since(sent);
 
         let transfer = frame::transfer_time(bytes);
         let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
         let body = body.await.map_err(|_| timed_out(limit + transfer))??;
-        into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
+        let response =
+            cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?;
+        Ok((into_result(response)?, took))
     })
 }
 

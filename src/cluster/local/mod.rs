@@ -10,6 +10,7 @@ pub mod options;
 pub mod peer_limits;
 pub mod privacy_marks;
 pub mod resources;
+pub mod round_trips;
 pub mod seen_leechers;
 
 use std::sync::Arc;

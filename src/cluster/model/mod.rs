@@ -34,6 +34,7 @@ pub(crate) mod refusal;
 #[doc(hidden)]
 pub mod reports;
 pub mod resources;
+pub(crate) mod round_trip;
 #[doc(hidden)]
 pub mod secret;
 pub(crate) mod setting;

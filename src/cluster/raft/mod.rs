@@ -40,7 +40,7 @@ use tokio::{
 };
 
 use super::{
-    local::clock::Clock,
+    local::{clock::Clock, round_trips::RoundTrips},
     model::{ClusterError, MasterInfo},
     state::{Command, Event, KvTables, Reply, Request, StateReader},
 };
@@ -106,6 +106,7 @@ struct Inner {
     events: broadcast::Sender<(u64, Event)>,
     snapshots: SnapshotPolicy,
     timing: Timing,
+    round_trips: RoundTrips,
     /// The tasks that serve other masters.
     serving: Tasks,
 }
@@ -205,6 +206,11 @@ impl Raft {
     /// The timers this node runs with.
     pub fn timing(&self) -> Timing {
         self.inner.timing
+    }
+
+    /// The round trips to the other masters, which heartbeats measure.
+    pub(in crate::cluster) fn round_trips(&self) -> &RoundTrips {
+        &self.inner.round_trips
     }
 
     /// Subscribes to the events of applied entries, each with its log index. A receiver that lags

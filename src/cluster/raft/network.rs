@@ -37,10 +37,11 @@ use crate::{
         NodeId, backoff,
         frame::{self, FrameError},
     },
-    cluster::model::MasterInfo,
+    cluster::{local::round_trips::RoundTrips, model::MasterInfo},
 };
 
 use super::{
+    heartbeats::Stopwatch,
     link::{BoxDuplex, Link, StreamKind},
     options::Authorise,
     pacing::paced,
@@ -75,6 +76,8 @@ pub(crate) struct NetworkFactory {
     /// Time limit for the response to an append, after which the stream is closed. Entries add
     /// their transfer time.
     pub response_timeout: Duration,
+    /// Receives the response times of heartbeats.
+    pub round_trips: RoundTrips,
 }
 
 impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
@@ -86,17 +89,20 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             target: NodeId(target),
             info: node.info(),
             conn: IdleConn::default(),
+            is_for_heartbeats: false,
         }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &MasterNode) -> NetworkClient {
         // Heartbeats need no entries.
-        NetworkFactory {
+        let mut factory = NetworkFactory {
             purging: Arc::default(),
             ..self.clone()
+        };
+        NetworkClient {
+            is_for_heartbeats: true,
+            ..factory.new_client(target, node).await
         }
-        .new_client(target, node)
-        .await
     }
 }
 
@@ -107,6 +113,7 @@ pub(crate) struct NetworkClient {
     info: Option<MasterInfo>,
     /// An open stream that is not in use. The mutex only makes the type `Sync` and is never locked.
     conn: IdleConn,
+    is_for_heartbeats: bool,
 }
 
 type IdleConn = Mutex<Option<Conn>>;
@@ -123,6 +130,8 @@ struct Conn {
     late: usize,
     /// The bytes of entries in the largest request since all were answered.
     largest_request: usize,
+    /// Times the responses on a stream of heartbeats.
+    stopwatch: Option<Stopwatch>,
 }
 
 /// One half of a stream. A read or write in progress is kept, because it must not be cancelled
@@ -139,6 +148,7 @@ impl Conn {
             writer: HalfStream::Idle(writer),
             late: 0,
             largest_request: 0,
+            stopwatch: None,
         }
     }
 
@@ -193,6 +203,15 @@ impl NetworkClient {
         self.info
             .clone()
             .ok_or_else(|| unreachable("the membership has no address of this node"))
+    }
+
+    /// A stopwatch for a new stream, unless entries will delay its responses.
+    fn stopwatch(&self) -> Option<Stopwatch> {
+        let master = self.info.as_ref().filter(|_| self.is_for_heartbeats)?;
+        Some(Stopwatch::new(
+            master.peer,
+            self.factory.round_trips.clone(),
+        ))
     }
 
     async fn dial(&self) -> Rpc<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>)> {
@@ -316,7 +335,10 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                     }
                     let (reader, writer) =
                         dialled.unwrap_or_else(|_| Err(unreachable("timed out connecting")))?;
-                    Conn::new(reader, writer)
+                    Conn {
+                        stopwatch: self.stopwatch(),
+                        ..Conn::new(reader, writer)
+                    }
                 }
             };
 
@@ -327,6 +349,7 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                 reader: Some(conn.reader),
                 late: conn.late,
                 largest_request: conn.largest_request,
+                stopwatch: conn.stopwatch,
                 waiting: VecDeque::new(),
                 matched: None,
                 purging: self.factory.purging.clone(),
@@ -402,6 +425,8 @@ struct AppendStream<'s, S> {
     purging: Arc<AtomicU64>,
     /// As [`Conn::largest_request`].
     largest_request: usize,
+    /// As [`Conn::stopwatch`].
+    stopwatch: Option<Stopwatch>,
     response_timeout: Duration,
     /// Whether the stream has failed, so that the connection cannot be reused.
     closed: bool,
@@ -477,6 +502,9 @@ where
                     .map(|e| e.log_id)
                     .or(request.prev_log_id),
             );
+            if let Some(stopwatch) = &mut self.stopwatch {
+                stopwatch.record_request();
+            }
 
             let response_timeout = self.io_timeout();
             self.writer = Some(HalfStream::Busy(Box::pin(async move {
@@ -524,6 +552,9 @@ where
                 return Poll::Pending;
             };
             self.reader = Some(HalfStream::Idle(reader));
+            if let (Ok(_), Some(stopwatch)) = (&result, &mut self.stopwatch) {
+                stopwatch.record_response();
+            }
 
             match result {
                 // A late response: its request has timed out, but the other master is alive.
@@ -623,6 +654,7 @@ impl<S> Drop for AppendStream<'_, S> {
                 writer,
                 late,
                 largest_request: self.largest_request,
+                stopwatch: self.stopwatch.take(),
             });
         }
     }

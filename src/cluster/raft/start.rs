@@ -21,7 +21,7 @@ use super::{
     types::TypeConfig,
 };
 use crate::base::{HasKind, Kind, NodeId, Tasks};
-use crate::cluster::local::{clock::Clock, member_file};
+use crate::cluster::local::{clock::Clock, member_file, round_trips::RoundTrips};
 use crate::cluster::model::{ClusterError, ClusterId, storage};
 use crate::cluster::state::{FEATURE_LEVEL, StateError};
 use crate::store::{Kv, Recovered, Repo, Wal};
@@ -225,6 +225,7 @@ async fn start_by(
     identity::bind(&folder, node, storage_id, empty)?;
     check_log_complete(node, &log, &machine)?;
 
+    let round_trips = RoundTrips::default();
     let factory = NetworkFactory {
         node,
         link: link.clone(),
@@ -232,6 +233,7 @@ async fn start_by(
         purging: machine.snapshots().purging.clone(),
         authorise: authorise.clone(),
         response_timeout: Duration::from_millis(2 * timing.election_max_ms),
+        round_trips: round_trips.clone(),
     };
     let state = machine.reader();
     // Before any vote: a build that cannot read the state must not take part.
@@ -296,6 +298,7 @@ async fn start_by(
             events,
             snapshots,
             timing,
+            round_trips,
             serving,
         }),
     };

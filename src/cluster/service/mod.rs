@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::{
     health::Monitor,
-    link::{Link, Master, clock, connections, elections, pipeline, server},
+    link::{Link, Master, clock, connections, elections, pipeline, round_trips, server},
     local::{
         Dependencies,
         member_file::{self, MemberFile},
@@ -285,6 +285,7 @@ pub(crate) fn start(
         // Masters run tasks while no worker is available.
         if link.role != Role::Leecher {
             tasks.spawn("worker session", session::client::run(worker.clone()));
+            tasks.spawn("round trips", round_trips::run(link.clone()));
             tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
             tasks.spawn("gaps in privacy", roster.clone().report_gaps());
             tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));

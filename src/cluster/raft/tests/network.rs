@@ -85,6 +85,7 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_timeout: PATIENCE,
+        round_trips: Default::default(),
     };
     let mut client = factory
         .new_client(node(2).0, &MasterNode::from(info(2)))
@@ -150,6 +151,7 @@ async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_timeout: PATIENCE,
+        round_trips: Default::default(),
     };
     let mut client = factory
         .new_client(node(2).0, &MasterNode::from(info(2)))
@@ -179,6 +181,7 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_timeout: Duration::from_secs(1),
+        round_trips: Default::default(),
     };
     let mut client = factory
         .new_client(node(2).0, &MasterNode::from(info(2)))
@@ -243,6 +246,7 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
             purging: Arc::default(),
             authorise: Arc::new(masters(9, 1)),
             response_timeout: PATIENCE,
+            round_trips: Default::default(),
         };
         let mut client = factory
             .new_client(node(2).0, &MasterNode::from(info(2)))
