@@ -29,7 +29,7 @@ use std::{
 };
 
 use openraft::{
-    ChangeMembers, Instant as _, ReadPolicy,
+    ChangeMembers, ReadPolicy,
     async_runtime::WatchReceiver,
     errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError},
     raft::Precondition,
@@ -47,6 +47,7 @@ use super::{
 use crate::base::{Multiaddr, NodeId, PeerId, Tasks};
 use proposer::{LogClock, Proposer};
 use state_machine::StateMachine;
+use timer_clock::TimerClock;
 use types::{MasterNode, TypeConfig};
 
 #[cfg(any(fuzzing, test))]
@@ -61,6 +62,7 @@ mod stored;
 mod succession;
 #[cfg(test)]
 mod tests;
+mod timer_clock;
 mod transfer;
 mod types;
 mod wire;
@@ -106,6 +108,7 @@ struct Inner {
     events: broadcast::Sender<(u64, Event)>,
     snapshots: SnapshotPolicy,
     timing: Timing,
+    timers: TimerClock,
     round_trips: RoundTrips,
     /// The tasks that serve other masters.
     serving: Tasks,
@@ -241,6 +244,7 @@ impl Raft {
         status::group(
             self.inner.node,
             &self.inner.raft.metrics().borrow_watched(),
+            self.inner.timers.now(),
             max_ack_age,
         )
     }
@@ -462,7 +466,7 @@ impl Raft {
             .eq([self.inner.node.0])
             || metrics
                 .last_quorum_acked
-                .is_some_and(|acked| acked.into_inner().elapsed() < lease)
+                .is_some_and(|acked| self.inner.timers.now() - acked.into_inner() < lease)
     }
 
     /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack

@@ -30,7 +30,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 
 use crate::{
     base::{
@@ -47,6 +47,7 @@ use super::{
     pacing::paced,
     snapshot::SnapshotFile,
     state_machine::SnapshotOf,
+    timer_clock::timeout,
     types::{LogIdOf, MasterNode, TypeConfig, VoteOf, encode_entry},
     wire::{AppendRequest, Hello, MAX_FRAME_BYTES, PIPELINE, RaftRequest, RaftResponse},
 };

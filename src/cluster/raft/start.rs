@@ -18,6 +18,7 @@ use super::{
     state_machine::StateMachine,
     status,
     succession::{LeaderActivity, Succession},
+    timer_clock::TimerClock,
     types::TypeConfig,
 };
 use crate::base::{HasKind, Kind, NodeId, Tasks};
@@ -239,7 +240,9 @@ async fn start_by(
     // Before any vote: a build that cannot read the state must not take part.
     let last_ms = state.meta().map_err(state_error)?.time_ms;
     let config = Arc::new(config(timing, snapshots)?);
-    let raft = OpenRaft::new(node.0, config, factory, log, machine.clone())
+    let timers = TimerClock::new();
+    let raft = timers
+        .scope(OpenRaft::new(node.0, config, factory, log, machine.clone()))
         .await
         .map_err(|e| ClusterError::Raft {
             reason: e.to_string(),
@@ -258,6 +261,7 @@ async fn start_by(
         raft: raft.clone(),
         link: link.clone(),
         timing,
+        timers: timers.clone(),
     }
     .start(leader_activity.clone(), tasks);
 
@@ -298,6 +302,7 @@ async fn start_by(
             events,
             snapshots,
             timing,
+            timers,
             round_trips,
             serving,
         }),

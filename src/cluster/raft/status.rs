@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver, errors::Fatal};
+use openraft::{RaftMetrics, async_runtime::WatchReceiver, errors::Fatal};
 use tokio::sync::watch;
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
 use super::{
     OpenRaft,
     options::RaftStatus,
+    timer_clock::TimerInstant,
     types::{LogIdOf, TypeConfig},
 };
 
@@ -176,6 +177,7 @@ pub(crate) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
 pub(crate) fn group(
     node: NodeId,
     metrics: &RaftMetrics<TypeConfig>,
+    now: TimerInstant,
     max_ack_age: Duration,
 ) -> RaftGroup {
     let effective = &metrics.membership_config;
@@ -194,7 +196,8 @@ pub(crate) fn group(
             .get_joint_config()
             .iter()
             .any(|voters| voters.contains(&id)),
-        live: id == node.0 || acknowledged(&id).is_some_and(|at| at.elapsed() <= max_ack_age),
+        live: id == node.0
+            || acknowledged(&id).is_some_and(|at| now - at.into_inner() <= max_ack_age),
         stored: metrics
             .replication
             .as_ref()

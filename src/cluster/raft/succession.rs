@@ -29,6 +29,7 @@ use super::{
     link::Link,
     options::Timing,
     state_machine::StateMachine,
+    timer_clock::TimerClock,
     types::{TypeConfig, VoteOf},
 };
 
@@ -65,6 +66,7 @@ pub(crate) struct Succession {
     pub raft: OpenRaft,
     pub link: Arc<dyn Link>,
     pub timing: Timing,
+    pub timers: TimerClock,
 }
 
 /// A leader whose process may have died.
@@ -80,9 +82,6 @@ impl Succession {
     /// Starts the task, which stops with `tasks`.
     pub fn start(self, activity: Arc<LeaderActivity>, tasks: &Tasks) {
         let heartbeat = self.heartbeat();
-        // From two missed heartbeats until the election timeouts have expired anyway.
-        let suspicious_silence =
-            5 * heartbeat / 2..Duration::from_millis(2 * self.timing.election_max_ms);
 
         tasks.spawn("raft succession", async move {
             let mut ticks = interval(heartbeat);
@@ -90,7 +89,7 @@ impl Succession {
             loop {
                 tokio::select! {
                     () = activity.stream_ended.notified() => {}
-                    _ = ticks.tick() => if !suspicious_silence.contains(&activity.silence()) {
+                    _ = ticks.tick() => if !self.is_suspicious(activity.silence()) {
                         continue;
                     },
                 }
@@ -107,6 +106,13 @@ impl Succession {
 
     fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.timing.heartbeat_ms)
+    }
+
+    /// Whether two heartbeats are missing, and the election timeouts have not expired anyway.
+    fn is_suspicious(&self, silence: Duration) -> bool {
+        let from = 5 * self.heartbeat() / 2;
+        let until = Duration::from_millis(2 * self.timing.election_max_ms);
+        (self.timers.real(from)..self.timers.real(until)).contains(&silence)
     }
 
     /// The leader, if this node is a follower that votes.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use openraft::{RaftMetrics, type_config::TypeConfigExt};
+use openraft::RaftMetrics;
 
 use super::{ProposeError, Raft, status, types::TypeConfig};
 use crate::base::NodeId;
@@ -22,6 +22,7 @@ impl Raft {
     ) -> Result<(), ProposeError> {
         self.settled().await?;
         let limit = Duration::from_millis(4 * self.inner.timing.election_max_ms);
+        let limit = self.inner.timers.real(limit);
         let to = self.first_ready(candidates, limit).await?;
         if to == self.inner.node {
             return Ok(());
@@ -51,7 +52,7 @@ impl Raft {
         limit: Duration,
     ) -> Result<NodeId, ProposeError> {
         let before = self.status();
-        let began = TypeConfig::now();
+        let began = self.inner.timers.now();
         if !before.is_leader {
             return Err(self.not_leader());
         }

@@ -19,6 +19,7 @@ openraft::declare_raft_types!(
         R = Replies,
         NodeId = u64,
         Node = MasterNode,
+        AsyncRuntime = super::timer_clock::Runtime,
 );
 
 pub(crate) type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
