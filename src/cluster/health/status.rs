@@ -99,6 +99,7 @@ async fn status_from_log(monitor: &Monitor) -> Response {
     }
 
     // The read barrier proves that this master still leads.
+    let timeout = link.timeout_for_masters(timeout);
     let barrier = async {
         raft.is_leader
             && tokio::time::timeout(timeout, monitor.raft.read_barrier())

@@ -1,4 +1,7 @@
 //! Calls and proposals of a member: chooses the master to call, follows redirects and retries.
+//!
+//! A caller's timeout is for the work of the other member. Each call adds the time that the
+//! measured round trips need.
 
 use std::time::Duration;
 
@@ -65,7 +68,7 @@ impl Link {
     /// The other masters in the order to call them: `first`, the connected leader, connected
     /// masters with the former leader last, the rest.
     pub fn candidates(&self, first: Option<PeerId>) -> Vec<PeerId> {
-        let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
+        let mut peers = self.master_peers();
         let leader = self.leader();
         let former = *self.former_leader.lock();
 
@@ -80,6 +83,16 @@ impl Link {
         });
         peers.retain(|p| *p != self.peer);
         peers
+    }
+
+    /// `timeout`, and the time that the network may add to a call to `peer`.
+    pub(crate) fn timeout_for(&self, peer: PeerId, timeout: Duration) -> Duration {
+        timeout.saturating_add(self.round_trips.call_delay([peer]))
+    }
+
+    /// As [`Link::timeout_for`], for work that may need any master.
+    pub(crate) fn timeout_for_masters(&self, timeout: Duration) -> Duration {
+        timeout.saturating_add(self.round_trips.call_delay(self.master_peers()))
     }
 
     /// Calls a peer that need not be a master. Unlike [`Link::call`], ignores its claim that this
@@ -107,6 +120,7 @@ impl Link {
             ask: request,
         };
 
+        let timeout = self.timeout_for(peer, timeout);
         let (response, took) = single_call::timed_call(&self.net, peer, &call, timeout).await?;
         if is_sample {
             self.round_trips.record(peer, took);
@@ -228,6 +242,7 @@ impl Link {
             }
         };
         let reason = "this master cannot confirm that it has the latest changes".into();
+        let timeout = self.timeout_for_masters(timeout);
         let committed = tokio::time::timeout(timeout, calling)
             .await
             .map_err(|_| ClusterError::NoLeader { reason })??;
@@ -262,6 +277,7 @@ impl Link {
     /// refused as busy fails at once, since either the leader has refused it or this member has too
     /// many open calls.
     pub async fn call_any_master(&self, request: RpcRequest, timeout: Duration) -> Response {
+        let timeout = self.timeout_for_masters(timeout);
         if self.master.is_some() {
             let own = self.certificate();
             let handler = self.handler()?;
@@ -502,7 +518,7 @@ impl Link {
             }
         };
 
-        match tokio::time::timeout(timeout, proposing).await {
+        match tokio::time::timeout(self.timeout_for_masters(timeout), proposing).await {
             Ok(replies) => replies,
             Err(_) => Err(ClusterError::NoLeader {
                 reason: reason.lock().clone(),

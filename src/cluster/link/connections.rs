@@ -247,11 +247,12 @@ impl Unreachable {
         link.tasks.spawn("heartbeat", async move {
             let _ = respond.send(own.call(peer, hello(&own), SLOW_HEARTBEAT_TIMEOUT).await);
         });
-        let answer = match tokio::time::timeout(HEARTBEAT_TIMEOUT, response).await {
+        let limit = link.timeout_for(peer, HEARTBEAT_TIMEOUT);
+        let answer = match tokio::time::timeout(limit, response).await {
             Ok(answer) => answer.ok()?,
             Err(_) => Err(ClusterError::Timeout {
                 what: format!("a response from {peer}"),
-                limit: HEARTBEAT_TIMEOUT,
+                limit,
             }),
         };
 

@@ -54,7 +54,7 @@ impl Elections {
 /// longer and longer intervals. Never returns.
 pub(crate) async fn report_overdue<T>(link: &Link, master: PeerId, wait_ms: Option<u32>) -> T {
     let long_poll = Duration::from_millis(wait_ms.unwrap_or(0).into());
-    tokio::time::sleep(OVERDUE_TIMEOUT + long_poll).await;
+    tokio::time::sleep(link.timeout_for(master, OVERDUE_TIMEOUT + long_poll)).await;
 
     let mut reports = 0;
     loop {

@@ -409,6 +409,11 @@ impl Link {
         self.file.lock().masters.clone()
     }
 
+    /// The peer ids of the known masters.
+    pub(crate) fn master_peers(&self) -> Vec<PeerId> {
+        self.file.lock().masters.iter().map(|m| m.peer).collect()
+    }
+
     /// A receiver that is notified when the masters or their addresses change.
     pub fn watch_masters(&self) -> watch::Receiver<u64> {
         self.masters_changed.subscribe()

@@ -91,6 +91,7 @@ impl Pipelines {
         request: RpcRequest,
         limit: Duration,
     ) -> Result<Option<RpcResponse>, ClusterError> {
+        let limit = link.timeout_for(peer, limit);
         let queue = self.queue(link, peer);
         let (responder, response) = oneshot::channel();
         let calling = async {

@@ -192,8 +192,7 @@ pub(crate) async fn read<T: serde::de::DeserializeOwned>(
     })
 }
 
-/// The timeout for a response of the leader, which takes up to four round trips, and for its read
-/// barrier.
+/// The timeout for a response of the leader, and for its read barrier, without the round trips.
 pub(crate) fn status_limit(link: &Link) -> Duration {
     Duration::from_millis(link.timing.unwrap_or_default().election_min_ms.max(1_000))
 }

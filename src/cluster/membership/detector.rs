@@ -39,11 +39,11 @@ struct LastHeard {
 }
 
 impl LastHeard {
-    fn health(&self, now_ms: u64) -> MemberHealth {
+    fn health(&self, now_ms: u64, delay_ms: u64) -> MemberHealth {
         match now_ms.saturating_sub(self.last_ms) {
-            ..SUSPECT_MS => MemberHealth::Alive,
-            SUSPECT_MS..LOST_MS => MemberHealth::Suspect,
-            _ => MemberHealth::Lost,
+            LOST_MS.. => MemberHealth::Lost,
+            silent_ms if silent_ms >= SUSPECT_MS + delay_ms => MemberHealth::Suspect,
+            _ => MemberHealth::Alive,
         }
     }
 }
@@ -53,6 +53,8 @@ impl LastHeard {
 pub struct FailureDetector {
     seen: BTreeMap<NodeId, LastHeard>,
     ticked_ms: Option<u64>,
+    /// See [`FailureDetector::allow_delay`].
+    delay_ms: u64,
 }
 
 impl FailureDetector {
@@ -105,6 +107,12 @@ impl FailureDetector {
         }
     }
 
+    /// Sets how long the network may delay a heartbeat. A member becomes suspect that much later;
+    /// [`LOST_MS`] stays, as the leases of its tasks do.
+    pub(crate) fn allow_delay(&mut self, delay_ms: u64) {
+        self.delay_ms = delay_ms;
+    }
+
     /// Records that a change was committed to the log.
     pub fn logged(&mut self, change: HealthChange) {
         let (node, lost) = match change {
@@ -118,9 +126,9 @@ impl FailureDetector {
 
     /// A member's health; one that is not watched is lost.
     pub fn status(&self, node: NodeId, now_ms: u64) -> MemberHealth {
-        self.seen
-            .get(&node)
-            .map_or(MemberHealth::Lost, |seen| seen.health(now_ms))
+        self.seen.get(&node).map_or(MemberHealth::Lost, |seen| {
+            seen.health(now_ms, self.delay_ms)
+        })
     }
 
     /// Whether a watched member was silent at the last tick, and has been since.
@@ -128,7 +136,7 @@ impl FailureDetector {
         self.seen
             .get(&node)
             .zip(self.ticked_ms)
-            .is_some_and(|(seen, at_ms)| seen.health(at_ms) != MemberHealth::Alive)
+            .is_some_and(|(seen, at_ms)| seen.health(at_ms, self.delay_ms) != MemberHealth::Alive)
     }
 
     /// The health of every watched member.
@@ -143,7 +151,7 @@ impl FailureDetector {
     pub fn changes(&self, now_ms: u64) -> Vec<HealthChange> {
         let mut changes = Vec::new();
         for (&node, seen) in &self.seen {
-            match seen.health(now_ms) {
+            match seen.health(now_ms, self.delay_ms) {
                 MemberHealth::Lost if !seen.logged_lost => changes.push(HealthChange::Lost(node)),
                 MemberHealth::Alive if seen.logged_lost => changes.push(HealthChange::Back(node)),
                 _ => {}

@@ -169,8 +169,13 @@ impl Members {
 
     /// Tells the failure detector that the leader is running, and returns the time since boot.
     fn tick_detector(&self) -> u64 {
+        // A master's heartbeat is a call of two round trips. A queue on the leader's own link shows
+        // in these too, and delays every member.
+        let delay = 2 * self.link.round_trips.longest(self.link.master_peers());
+
         let mut heard = self.heard();
         let now = boot_ms();
+        heard.detector.allow_delay(delay.as_millis() as u64);
         heard.detector.tick(now);
         now
     }

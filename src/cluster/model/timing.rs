@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Raft's timers, in milliseconds.
+/// Raft's timers, in milliseconds. The timeouts are minimums: they grow with the measured round
+/// trip between the masters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
     /// The interval of the leader's heartbeats.

@@ -1,17 +1,18 @@
-//! Sends the leader's heartbeats, at a shorter interval than the time limit for their responses.
+//! Sends the leader's heartbeats, and keeps their time limit above the round trip.
 //!
-//! openraft has one setting for both, and ignores a late response. A leader whose round trip
-//! exceeds the interval would lose its lease permanently, while its heartbeats keep the followers
-//! from starting an election.
+//! openraft has one setting for the interval and the limit, and ignores a late response. A leader
+//! whose round trip exceeds the limit loses its lease, and no election can replace it. So this
+//! module sends the heartbeats, and slows the [`TimerClock`] when the round trip nears the limit.
 
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
 };
 
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{OpenRaft, options::Timing};
+use super::{OpenRaft, options::Timing, timer_clock::TimerClock};
 use crate::base::{PeerId, Tasks, time};
 use crate::cluster::local::round_trips::RoundTrips;
 
@@ -21,16 +22,44 @@ pub(super) fn response_timeout_ms(timing: Timing) -> u64 {
     (timing.election_min_ms / 2).clamp(timing.heartbeat_ms, timing.heartbeat_ms.saturating_mul(2))
 }
 
-/// Starts the task, which stops with `tasks` or with Raft. openraft ignores it on a master that
-/// does not lead.
-pub(super) fn start(raft: OpenRaft, timing: Timing, tasks: &Tasks) {
+/// Starts the task, which stops with `tasks` or with Raft. openraft ignores the heartbeats of a
+/// master that does not lead.
+pub(super) fn start(
+    raft: OpenRaft,
+    timing: Timing,
+    timers: TimerClock,
+    round_trips: RoundTrips,
+    tasks: &Tasks,
+) {
+    let response_timeout = Duration::from_millis(response_timeout_ms(timing));
+
     tasks.spawn("raft heartbeats", async move {
         let mut ticks = interval(Duration::from_millis(timing.heartbeat_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while raft.trigger().heartbeat().await.is_ok() {
             ticks.tick().await;
+
+            // The margin is for a queue that is still growing.
+            let round_trip = round_trips.longest(needed_masters(&raft));
+            timers.stretch(response_timeout, round_trip * 3 / 2);
         }
     });
+}
+
+/// The masters whose responses must arrive in time: all for the leader, and the voters for a master
+/// that may become a candidate.
+fn needed_masters(raft: &OpenRaft) -> Vec<PeerId> {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let members = metrics.membership_config.membership();
+
+    members
+        .nodes()
+        .filter(|(id, _)| {
+            metrics.state.is_leader() || members.voter_ids().any(|voter| voter == **id)
+        })
+        .filter_map(|(_, node)| node.peer)
+        .collect()
 }
 
 /// Measures the round trips of the heartbeats on one stream, also of those that have timed out.

@@ -254,7 +254,13 @@ async fn start_by(
         state: state.clone(),
     };
     let proposer = Proposer::start(node, raft.clone(), last_ms, time.clone(), tasks);
-    heartbeats::start(raft.clone(), timing, tasks);
+    heartbeats::start(
+        raft.clone(),
+        timing,
+        timers.clone(),
+        round_trips.clone(),
+        tasks,
+    );
     let leader_activity = Arc::new(LeaderActivity::default());
     Succession {
         node,

@@ -38,9 +38,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a
 /// margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
-/// [`ACK_TIMEOUT_MS`] grows by a millisecond for each member, up to this limit. Bursts in a large
-/// cluster delay the leader's responses, and thousands of new sessions would delay them more. An
-/// election still ends the session at once.
+/// [`ACK_TIMEOUT_MS`] grows with the round trip, and by a millisecond for each member, up to this
+/// limit. Bursts in a large cluster delay the leader's responses, and thousands of new sessions
+/// would delay them more. An election still ends the session at once.
 const MAX_ACK_TIMEOUT_MS: u64 = 7_000;
 /// The backoff after all masters were tried. It is short, because a leadership transfer takes
 /// milliseconds and tasks wait for the session.
@@ -419,7 +419,8 @@ async fn open(
         let first = first.ok_or(NetError::Closed { peer })?;
         Ok::<_, ClusterError>(Some((stream, first)))
     };
-    let opening = tokio::time::timeout(OPEN_TIMEOUT, opening);
+    let limit = worker.link.timeout_for(peer, OPEN_TIMEOUT);
+    let opening = tokio::time::timeout(limit, opening);
     tokio::pin!(opening);
 
     let mut check = tokio::time::interval(TICK_INTERVAL);
@@ -428,7 +429,7 @@ async fn open(
             opened = &mut opening => {
                 return opened.map_err(|_| ClusterError::Timeout {
                     what: format!("a session with {peer}"),
-                    limit: OPEN_TIMEOUT,
+                    limit,
                 })?;
             }
             _ = elections.successor(peer) => return Ok(None),
@@ -598,7 +599,9 @@ async fn serve(
                 }
 
                 let members = worker.link.net.filter().admitted().peers.len() as u64;
-                let timeout_ms = MAX_ACK_TIMEOUT_MS.min(ACK_TIMEOUT_MS + members);
+                let timeout = Duration::from_millis(ACK_TIMEOUT_MS + members);
+                let timeout = worker.link.timeout_for_masters(timeout);
+                let timeout_ms = MAX_ACK_TIMEOUT_MS.min(timeout.as_millis() as u64);
                 if boot_ms().saturating_sub(last_ack) > timeout_ms {
                     info!("the master does not respond; connecting to another one");
                     return if acknowledged { SessionEnd::Stalled } else { SessionEnd::Silent };
