@@ -239,6 +239,12 @@ pub trait DataPlane: Send + Sync + 'static {
         let _ = rate;
     }
 
+    /// The bytes that [`DataPlane::keep`] has fetched since this node started.
+    #[doc(hidden)]
+    fn copied_bytes(&self) -> u64 {
+        0
+    }
+
     /// The settings of this node that the cluster can set for all members.
     fn member_keys(&self) -> &'static [ClusterKey] {
         &[]

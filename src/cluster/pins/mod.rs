@@ -3,7 +3,7 @@
 //!
 //! On every member that can hold copies, the [`replicator`] asks the leader for its groups, reads
 //! their pins (only its [`shares`] of split groups), fetches the content in the order of its
-//! [`queue`], and reports what is missing.
+//! [`queue`], and reports what is missing. [`pacing`] makes the copies yield to consensus.
 //!
 //! On the leader:
 //!
@@ -23,6 +23,7 @@ mod audit;
 pub mod buckets;
 pub mod catalog;
 pub mod census;
+mod copy_limit;
 mod counts;
 pub mod groups;
 pub mod holds;
@@ -30,6 +31,7 @@ mod leader;
 mod listing;
 pub mod needed;
 mod origins;
+pub mod pacing;
 pub mod parts;
 pub mod placement;
 mod planner;
@@ -66,6 +68,7 @@ pub struct Replicator {
     pub link: Arc<Link>,
     pub data: Arc<dyn DataPlane>,
     pub replicas: Mutex<replicas::Replicas>,
+    pub limit: Mutex<copy_limit::CopyLimit>,
 }
 
 /// A master's record of where the copies are. On the leader it also decides where they go.

@@ -12,7 +12,7 @@ use futures::{
     stream::FuturesUnordered,
 };
 
-use super::{Replicator, audit, probe, replicas::Root, shares, space};
+use super::{Replicator, audit, pacing, probe, replicas::Root, shares, space};
 use crate::base::{
     Cid, alongside, random,
     retry::{self, Retry},
@@ -360,7 +360,7 @@ async fn apply_assignment(
     copies
         .during(space::adopt_log(&member.link, held.log))
         .await?;
-    member.data.set_copy_rate(held.copy_rate);
+    pacing::update_limit(member, |limit| limit.setting = held.copy_rate);
 
     let previous_retries = std::mem::replace(&mut member.replicas.lock().retries, held.retries);
     if previous_retries != held.retries {

@@ -81,6 +81,7 @@ impl Services {
                 link: link.clone(),
                 data: parts.data.clone(),
                 replicas: Default::default(),
+                limit: Default::default(),
             }),
             submitter: Arc::new(Submitter::new(link.clone(), server.clone())),
             worker: Arc::new(Worker {
@@ -287,6 +288,7 @@ pub(crate) fn start(
             tasks.spawn("worker session", session::client::run(worker.clone()));
             tasks.spawn("round trips", round_trips::run(link.clone()));
             tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
+            tasks.spawn("pacing of copies", pins::pacing::run(replicator.clone()));
             tasks.spawn("gaps in privacy", roster.clone().report_gaps());
             tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
             tasks.spawn(

@@ -226,6 +226,11 @@ impl BlockSource {
         }
     }
 
+    /// Whether the source has a throttle, whose limit may change at any time.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.throttle.is_some()
+    }
+
     /// The throttle's limit, in bytes per second.
     pub(super) fn rate(&self) -> Option<u64> {
         self.throttle.as_ref()?.pace.rate()
@@ -437,12 +442,17 @@ impl BlockSource {
         declared: Option<u64>,
     ) -> Result<Bytes, ContentError> {
         let fetch = async { session.get_within(cid, self.timeout).await };
-        match &self.throttle {
+        let block = match &self.throttle {
             Some(throttle) if throttle.pace.is_limited() => {
-                Ok(Box::pin(throttle.run(declared, fetch)).await?)
+                Box::pin(throttle.run(declared, fetch)).await?
             }
-            _ => Ok(fetch.await?),
+            _ => fetch.await?,
+        };
+
+        if let Some(throttle) = &self.throttle {
+            throttle.count_fetched(block.len());
         }
+        Ok(block)
     }
 
     /// Fetches a block if needed, protects it from running garbage collections, and returns its

@@ -19,10 +19,10 @@ use super::{
     cid_set::CidSet,
     jose::warn_if_jose,
     links::{LinkWalk, Repeats, StoredBlocks},
-    throttle::CHUNK_BYTES,
+    throttle::{Backlog, CHUNK_BYTES, STALL_TIMEOUT},
 };
 use crate::{
-    base::{Blocking, Cid},
+    base::{Blocking, Cid, time},
     store::{
         Pin, PinKind, StoreError,
         blocks::AddGuard,
@@ -468,9 +468,22 @@ pub(super) async fn fetch_all(
     );
     let mut running = FuturesUnordered::new();
     let mut since_yield = 0;
+    let mut backlog = source.is_throttled().then(|| Backlog::new(time::now()));
     loop {
         let window = fetch_window(progress.blocks(), progress.bytes(), source.rate());
-        let Some(visited) = walk.next_finished(&mut running, window, visit).await else {
+        let mut finished = None;
+        if let Some(backlog) = &mut backlog {
+            let next = walk.next_finished(&mut running, window.min(backlog.limit()), visit);
+            finished = tokio::time::timeout(STALL_TIMEOUT, next).await.ok();
+            backlog.record_answer(time::now());
+        }
+
+        // After a stall the whole window opens, so that missing blocks do not hold up the rest.
+        let finished = match finished {
+            Some(finished) => finished,
+            None => walk.next_finished(&mut running, window, visit).await,
+        };
+        let Some(visited) = finished else {
             return Ok(());
         };
         let (links, sizes) = visited?;

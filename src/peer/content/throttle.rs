@@ -4,8 +4,8 @@
 //! block arrives. Charging only on arrival would let all concurrent requests pass in one burst.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
+    time::{Duration, Instant},
 };
 
 use tokio::sync::Mutex;
@@ -23,6 +23,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A root that takes longer than this lowers the size estimate, so that requests for roots that no
 /// peer has do not use up the rate.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The requests with which a [`Backlog`] starts.
+const MIN_BACKLOG: usize = 4;
+/// A [`Backlog`] allows as many further requests as were answered in this time.
+const BACKLOG_PERIOD: Duration = Duration::from_secs(1);
+/// After this time without a block, the pending requests may be for blocks that no peer has.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One limit for many fetches, which pass in the order of their requests.
 #[derive(Debug)]
@@ -32,6 +38,7 @@ pub struct Throttle {
     /// The expected size of a block whose size is not declared, such as a root: a decaying maximum
     /// of the latest.
     estimate: AtomicUsize,
+    fetched_bytes: AtomicU64,
 }
 
 impl Throttle {
@@ -40,7 +47,18 @@ impl Throttle {
             pace: Pace::new(0),
             queue: Mutex::default(),
             estimate: AtomicUsize::new(CHUNK_BYTES),
+            fetched_bytes: AtomicU64::new(0),
         }
+    }
+
+    /// The size of all blocks that have arrived, with or without a limit.
+    pub fn fetched_bytes(&self) -> u64 {
+        self.fetched_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_fetched(&self, bytes: usize) {
+        self.fetched_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Runs `fetch` when the rate allows it. `declared` is the size in the link to the block.
@@ -82,6 +100,38 @@ impl Throttle {
                 .store(bytes.max(estimate() / 8 * 7), Ordering::Relaxed);
         }
         Ok(block)
+    }
+}
+
+/// Limits the pending requests of one throttled DAG to about a second of its link. A lower rate
+/// does not slow the requests that have passed the throttle already.
+pub(super) struct Backlog {
+    period_start: Instant,
+    answered: usize,
+    /// The requests that were answered in the previous period.
+    answered_before: usize,
+}
+
+impl Backlog {
+    pub fn new(now: Instant) -> Self {
+        Backlog {
+            period_start: now,
+            answered: 0,
+            answered_before: 0,
+        }
+    }
+
+    pub fn record_answer(&mut self, now: Instant) {
+        if now.duration_since(self.period_start) >= BACKLOG_PERIOD {
+            self.answered_before = std::mem::take(&mut self.answered);
+            self.period_start = now;
+        }
+        self.answered += 1;
+    }
+
+    /// The most pending requests. On a fast link this doubles with each round trip.
+    pub fn limit(&self) -> usize {
+        MIN_BACKLOG + self.answered.max(self.answered_before)
     }
 }
 

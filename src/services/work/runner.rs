@@ -594,6 +594,10 @@ impl DataPlane for TaskRunner {
         self.copies.pace.set_rate(rate);
     }
 
+    fn copied_bytes(&self) -> u64 {
+        self.copies.fetched_bytes()
+    }
+
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
         self.keep_within(owner, cid, Box::pin(ready(u64::MAX)))
     }
