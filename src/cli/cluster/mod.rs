@@ -187,9 +187,9 @@ pub enum TokenCommand {
 /// The values of `--timing`.
 #[derive(ValueEnum, Debug, Clone, Copy)]
 pub enum TimingName {
-    /// Round-trip times of up to 150 ms between masters
+    /// Short timeouts, which grow with the round trip between masters
     Lan,
-    /// Round-trip times of up to 400 ms between masters
+    /// Timeouts five times as long, and longer leases on tasks
     Wan,
 }
 

@@ -46,7 +46,7 @@ as the old cluster.
 
 Examples:
   ipfs-kit cluster recover --confirm
-  ipfs-kit cluster recover --confirm --timing wan     masters are too far apart to keep a leader"))]
+  ipfs-kit cluster recover --confirm --timing wan     also change to longer timeouts"))]
     Recover {
         /// Confirm that the other masters are permanently lost
         #[arg(long)]

@@ -71,14 +71,28 @@ fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
     }
 }
 
+/// Starting masters or a recovery helps only if too few voters answer.
+fn no_leader_advice(members: &[MemberStatus]) -> &'static str {
+    let voters = || members.iter().filter(|member| member.voter);
+    let answering = voters()
+        .filter_map(MemberStatus::shown_state)
+        .filter(|state| !state.is_unresponsive());
+
+    if 2 * answering.count() > voters().count() {
+        "there is no leader, although most masters answer: an election takes some seconds. If this \
+         lasts, check the links between the masters with `ipfs-kit ping`; they need a round trip \
+         below 2 s"
+    } else {
+        "there is no leader: start the masters that are down, because a majority must be running. \
+         If they are gone for good, see `ipfs-kit cluster recover --help`"
+    }
+}
+
 /// The problems that the cluster's status shows.
 pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
     let mut alerts = Vec::new();
     if !has_leader {
-        let message = "there is no leader: start the masters that are down, because a majority \
-         must be running. Masters that are more than 150 ms apart need `--timing wan`; see \
-         `ipfs-kit cluster recover --help`";
-        alerts.push(alert("no-leader", None, message.into()));
+        alerts.push(alert("no-leader", None, no_leader_advice(members).into()));
     }
 
     alerts.extend(members.iter().filter_map(unresponsive));
