@@ -191,6 +191,17 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_network_delays_suspicion_but_not_the_loss() {
+        let mut health = FailureDetector::default();
+        health.watch(A, false, 0);
+        health.allow_delay(800);
+
+        assert_eq!(health.status(A, SUSPECT_MS + 799), MemberHealth::Alive);
+        assert_eq!(health.status(A, SUSPECT_MS + 800), MemberHealth::Suspect);
+        assert_eq!(health.status(A, LOST_MS), MemberHealth::Lost);
+    }
+
+    #[test]
     fn a_pause_of_the_leader_is_no_silence_of_the_members() {
         let mut health = FailureDetector::default();
         let lost = NodeId(2);

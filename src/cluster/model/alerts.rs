@@ -447,6 +447,24 @@ mod tests {
     use crate::base::NodeId;
 
     #[test]
+    fn a_recovery_is_advised_only_if_most_voters_are_silent() {
+        let advises_recovery = |states: [&str; 3]| {
+            let voters = states.map(|state| MemberStatus {
+                peer: PeerId::random(),
+                node: NodeId(1),
+                role: Role::Master,
+                state: state.into(),
+                voter: true,
+                addresses: Vec::new(),
+            });
+            no_leader_advice(&voters).contains("cluster recover")
+        };
+
+        assert!(!advises_recovery(["alive", "draining", "suspect"]));
+        assert!(advises_recovery(["alive", "lost", "suspect"]));
+    }
+
+    #[test]
     fn only_nearly_full_disks_are_a_problem() {
         let member = |free: u64, total: u64, disk_trend| {
             let resources = Resources {

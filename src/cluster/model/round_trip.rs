@@ -78,3 +78,44 @@ impl RoundTrip {
         self.measured_at
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::time;
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[test]
+    fn a_slow_response_counts_at_once_and_for_a_while() {
+        let start = time::now();
+        let mut path = RoundTrip::new(ms(120), start);
+        path.record(ms(400), start);
+        path.record(ms(200), start + ms(2_000));
+
+        let estimates = [0, 4_999, 5_000, 7_000].map(|at| path.longest(start + ms(at)));
+        assert_eq!(estimates, [400, 400, 200, 120].map(ms));
+        assert_eq!(path.shortest(), ms(120));
+    }
+
+    #[test]
+    fn only_repeated_slow_responses_raise_the_estimate_far() {
+        let now = time::now();
+        let mut path = RoundTrip::new(ms(1), now);
+
+        for expected in [ms(500), ms(1_000), MAX_ROUND_TRIP, MAX_ROUND_TRIP] {
+            path.record(ms(60_000), now);
+            assert_eq!(path.longest(now), expected);
+        }
+    }
+
+    #[test]
+    fn a_longer_route_replaces_the_shortest_round_trip() {
+        let start = time::now();
+        let mut path = RoundTrip::new(ms(1), start);
+        path.record(ms(150), start + SHORTEST_TTL);
+        assert_eq!(path.shortest(), ms(150));
+    }
+}

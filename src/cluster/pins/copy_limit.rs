@@ -126,3 +126,73 @@ impl CopyLimit {
         total.saturating_sub(*before) * 1_000 / millis.max(1)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::time;
+
+    const LINK_RATE: u64 = 1_250_000;
+
+    /// Copies over a link for 600 rounds of a second. Returns the bytes of each round.
+    fn copy(setting: u64, has_queue: impl Fn(usize, u64) -> bool) -> Vec<u64> {
+        let mut limit = CopyLimit {
+            setting,
+            ..CopyLimit::default()
+        };
+        let mut now = time::now();
+        let mut rounds = Vec::new();
+
+        for round in 0..600 {
+            let bytes = match limit.rate() {
+                0 => LINK_RATE,
+                rate => rate.min(LINK_RATE),
+            };
+            rounds.push(bytes);
+
+            now += Duration::from_secs(1);
+            limit.record_progress(rounds.iter().sum(), now);
+            limit.adjust(has_queue(round, bytes), now);
+        }
+        rounds
+    }
+
+    fn percent_of_link(rounds: &[u64]) -> u64 {
+        100 * rounds.iter().sum::<u64>() / (LINK_RATE * rounds.len() as u64)
+    }
+
+    #[test]
+    fn copies_use_most_of_a_link_and_seldom_fill_it() {
+        for setting in [0, 100 << 20] {
+            let rounds = copy(setting, |_, bytes| bytes == LINK_RATE);
+            let full = rounds.iter().filter(|bytes| **bytes == LINK_RATE).count();
+
+            assert!(full < rounds.len() / 3, "full in {full} rounds");
+            assert!(percent_of_link(&rounds) >= 85, "{rounds:?}");
+        }
+    }
+
+    #[test]
+    fn a_queue_of_other_traffic_does_not_starve_copies() {
+        for (every, least_percent) in [(1, 60), (2, 40), (3, 40)] {
+            let rounds = copy(0, |round, _| round % every == 0);
+            let percent = percent_of_link(&rounds);
+            assert!(percent >= least_percent, "{percent} % at {every}");
+        }
+    }
+
+    #[test]
+    fn the_full_rate_returns_after_a_queue() {
+        let rounds = copy(0, |round, _| round < 10);
+        assert!(percent_of_link(&rounds[..20]) < 100);
+        assert_eq!(percent_of_link(&rounds[60..]), 100);
+    }
+
+    #[test]
+    fn the_setting_is_never_exceeded() {
+        for setting in [1_000, LINK_RATE / 2] {
+            let rounds = copy(setting, |round, _| round % 50 == 10);
+            assert_eq!(rounds.iter().max(), Some(&setting));
+        }
+    }
+}

@@ -276,3 +276,37 @@ impl AsyncRuntime for Runtime {
         self.0.block_on(work)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// The real seconds that a timer of ten seconds takes in a task that openraft has spawned, if
+    /// the clock's second lasts `real` after the first four.
+    async fn seconds_of_timer(real: Duration) -> u64 {
+        let clock = TimerClock::new();
+        let started = timer_now();
+        let timer = async { timeout(10 * SECOND, std::future::pending::<()>()).await };
+        let waiting = clock.scope(async { Runtime::spawn(timer).await });
+
+        let slowing = async {
+            tokio::time::sleep(4 * SECOND).await;
+            let before = clock.now();
+            clock.stretch(SECOND, real);
+            assert_eq!(clock.now(), before);
+        };
+        let (ended, ()) = tokio::join!(waiting, slowing);
+
+        assert!(ended.unwrap().is_err());
+        timer_now().duration_since(started).as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_running_timer_follows_the_clock_but_never_ends_early() {
+        assert_eq!(seconds_of_timer(3 * SECOND).await, 4 + 3 * 6);
+        assert_eq!(seconds_of_timer(SECOND).await, 10);
+        assert_eq!(seconds_of_timer(Duration::ZERO).await, 10);
+    }
+}

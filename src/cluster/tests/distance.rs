@@ -246,13 +246,17 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
     }
     until(&first, "three voters", |status| voters(status) == 3).await;
 
-    link.send_modify(|link| link.delay = Duration::from_millis(60));
-    // Only heartbeats confirm an idle leader.
-    for _ in 0..10 {
-        until(&first, "a confirmed leader", |status| {
-            status.leader == Some(first.net.local_peer())
-        })
-        .await;
+    // The second round trip is three times the initial time limit for a response.
+    for (delay_ms, confirmations) in [(60, 10), (300, 3)] {
+        link.send_modify(|link| link.delay = Duration::from_millis(delay_ms));
+
+        // Only heartbeats confirm an idle leader.
+        for _ in 0..confirmations {
+            until(&first, "a confirmed leader", |status| {
+                status.leader == Some(first.net.local_peer())
+            })
+            .await;
+        }
     }
     stop_all(others.into_iter().chain([first])).await;
 }

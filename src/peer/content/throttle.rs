@@ -176,6 +176,21 @@ mod tests {
             .expect("lifting the limit ends the wait");
     }
 
+    #[test]
+    fn the_backlog_follows_the_answers_of_a_second() {
+        let mut now = time::now();
+        let mut backlog = Backlog::new(now);
+        assert_eq!(backlog.limit(), MIN_BACKLOG);
+
+        for per_second in [500, 5] {
+            for _ in 0..3 * per_second {
+                now += BACKLOG_PERIOD / per_second;
+                backlog.record_answer(now);
+            }
+            assert_eq!(backlog.limit(), MIN_BACKLOG + per_second as usize);
+        }
+    }
+
     #[tokio::test]
     async fn an_unanswered_request_delays_the_next_only_briefly() {
         let throttle = at_rate(1_000);
