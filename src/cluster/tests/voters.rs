@@ -5,7 +5,7 @@ use crate::cluster::state::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_without_the_log_are_not_promoted() {
-    let first = Node::founder().await;
+    let first = Node::founder_with(STEADY).await;
     let token = first
         .cluster
         .token_create(Role::Master, TIMEOUT)
@@ -49,29 +49,26 @@ async fn masters_without_the_log_are_not_promoted() {
         send_heartbeats().await;
         (raft.status().learners.len() == 2).then_some(())
     };
-    poll("both are to listen", listening).await;
+    poll("both are learners", listening).await;
 
-    // Longer than the leader takes to promote two learners that hold the log.
-    let mut heartbeats = 0;
-    let waited = async || {
+    // The leader prefers the masters that joined first, so it has passed these over when it
+    // promotes two later ones.
+    let second = Node::joined(&first, Role::Master).await;
+    let third = Node::joined(&first, Role::Master).await;
+    let promoted = async || {
         send_heartbeats().await;
-        heartbeats += 1;
-        (heartbeats == 30).then_some(())
+        Some(raft.status().voters).filter(|voters| voters.len() > 1)
     };
-    poll("thirty heartbeats", waited).await;
-    assert_eq!(raft.status().voters.len(), 1);
-
-    // If they were voters, there would be no majority and no task would be accepted.
-    first
-        .cluster
-        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
-        .await
-        .unwrap();
+    let voters = poll("two masters are promoted", promoted).await;
+    assert_eq!(
+        Vec::from_iter(voters.iter().map(|(_, info)| info.peer)),
+        [&first, &second, &third].map(|master| master.net.local_peer())
+    );
 
     for (node, _) in silent {
         node.stop().await;
     }
-    first.stop().await;
+    stop_all([third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
