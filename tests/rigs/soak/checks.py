@@ -65,6 +65,8 @@ class Checks:
         # For each hold, the untrue statements of its last audit, and when each was first seen.
         self.untruths: dict[Hold, dict[str, float]] = {}
         self.audits = 0
+        self.attempted_audits = 0
+        self.completed_audits = 0
 
     def status(self, hold: Hold) -> Any:
         """The status of a hold's copies. No other hold may have removed the root or lowered its target."""
@@ -105,8 +107,10 @@ class Checks:
 
         for index, hold in enumerate(holds):
             if index == self.audits % len(holds) or earlier.get(hold):
+                self.attempted_audits += 1
                 with contextlib.suppress(Failed):
                     self.audit(hold, earlier.get(hold, {}))
+                    self.completed_audits += 1
 
     def audit(self, hold: Hold, earlier: dict[str, float]) -> None:
         began = time.monotonic()
@@ -137,8 +141,12 @@ class Checks:
         """Check 2 while a member is away. One that is cut off must not call the cluster healthy either."""
 
         def has_noticed(witness: Node) -> None:
-            with contextlib.suppress(Failed):
+            try:
                 expect(not witness.get("cluster/status")["healthy"], f"{witness} says that the health is ok")
+            except Failed:
+                # Only the absent member has a reason not to answer.
+                if witness is not absent:
+                    raise
 
         for witness in (self.cluster.master(), absent):
             if witness.is_running:

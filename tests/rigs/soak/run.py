@@ -74,12 +74,14 @@ class Run:
         self.repeat("levels", self.levels.sample, 2)
         faults = self.inject_faults()
 
+        self.end_clients(*self.workloads.keys() & self.loops.keys())
         self.end_loops(*self.loops)
         growing = self.levels.growing()
 
         self.check_what_is_kept()
         self.check_that_space_returns()
         self.checks.logs_are_clean()
+        require(self.checks.completed_audits or not self.checks.attempted_audits, "no audit has got an answer")
         require(not growing, f"not levelled off: {', '.join(growing)}")
         require(not self.missing_routes, "; ".join(self.missing_routes))
 
@@ -129,12 +131,12 @@ class Run:
     def add_tiers(self, s3: Bucket) -> None:
         # A member with a tier takes a pin of any size.
         if isinstance(oversized := self.workloads.get("oversized"), Oversized):
-            self.end_loops("oversized")
+            self.end_clients("oversized")
             until("check 3: the space of the oversized pin", oversized.has_left)
 
         # It would also keep a version of the spread pin whole.
         paused = self.workloads.keys() & {"spread"}
-        self.end_loops(*paused)
+        self.end_clients(*paused)
 
         self.cluster.add_tiers(s3)
         for name in ["tiers", *paused]:
@@ -145,6 +147,14 @@ class Run:
     def start_client(self, name: str) -> None:
         workload = self.workloads[name]
         self.repeat(name, functools.partial(self.act, workload), workload.PAUSE)
+
+    def end_clients(self, *names: str) -> None:
+        """The cluster is whole now, so no fault explains an action that is still never acknowledged."""
+        for name in names:
+            thread, _ = self.loops[name]
+            if thread.is_alive():
+                until(f"an acknowledgement of each action of {name}", self.workloads[name].has_proven_its_actions)
+        self.end_loops(*names)
 
     def all_have_acted(self) -> None:
         idle = [name for name, workload in self.workloads.items() if name in self.loops and not workload.done]

@@ -2,6 +2,7 @@
 
 from .base import Workload
 from .garbage import Garbage
+from .gathered import Gathered
 from .jobs import Jobs
 from .oversized import Oversized
 from .pinning import Pinning
@@ -15,6 +16,7 @@ from .versions import Versions
 
 WORKLOADS: dict[str, type[Workload]] = {
     "pins": Pins,
+    "gathered": Gathered,
     "pinning": Pinning,
     "oversized": Oversized,
     "spread": Spread,

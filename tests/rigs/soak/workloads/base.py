@@ -15,6 +15,10 @@ from ..model import Hold
 Action = Callable[[], None]
 
 
+class Unacknowledged(Exception):
+    """An action has ended without its effect, as a fault can explain. A run fails if that happens every time."""
+
+
 class Workload:
     """A client with a thread of its own. It tells the model what it was promised, and the checks do the rest."""
 
@@ -27,7 +31,10 @@ class Workload:
         self.model = checks.model
         self.random = choice
         self.numbers = itertools.count(1)
+        # How often each action was acknowledged.
         self.done: collections.Counter[str] = collections.Counter()
+        # The actions that were tried and never acknowledged, each with its last obstacle.
+        self.unproven: dict[str, str] = {}
 
     def prepare(self) -> None:
         """Runs before the first fault."""
@@ -49,8 +56,20 @@ class Workload:
         action = self.random.choice(untried or actions)
 
         history.info("action: %s", action.__name__)
-        action()
+        try:
+            action()
+        except Unacknowledged as obstacle:
+            history.info("unacknowledged: %s", obstacle)
+            if action.__name__ not in self.done:
+                self.unproven[action.__name__] = str(obstacle)
+            return
+
         self.done[action.__name__] += 1
+        self.unproven.pop(action.__name__, None)
+
+    def has_proven_its_actions(self) -> None:
+        expect(not self.unproven, dict(self.unproven))
+        expect(self.done, "it has completed no action")
 
     def member(self, among: list[Node] | None = None) -> Node:
         """Any member that runs, which may be cut off. It is not drawn by the seed, because timing decides how often it is."""

@@ -1,10 +1,9 @@
 """Collects garbage amid the other workloads, but not after them: check 3 is about what the members reclaim by themselves."""
 
-import contextlib
 import time
 
 from ..harness import Failed, Node, require, until
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 
 # A member refuses to delete while another member's fault hides which blocks the pins need.
 REFUSALS = ["nothing was removed, because the", "only the leader knows"]
@@ -24,9 +23,11 @@ class Garbage(Workload):
         self.collect(until("a member", self.member))
 
     def collect_everywhere(self) -> None:
-        # It fails while a member is away.
-        with contextlib.suppress(Failed):
+        try:
             until("a master", self.master).post("cluster/gc", {})
+        except Failed as error:
+            # It fails while a member is away.
+            raise Unacknowledged(error) from None
 
     def collect(self, node: Node) -> None:
         began = time.monotonic()
@@ -39,3 +40,5 @@ class Garbage(Workload):
         suspects = [node, *self.cluster.members] if is_refusal else [node]
         had_fault = any(suspect.recovered_at > began for suspect in suspects)
         require(not errors or had_fault, f"a garbage collection has failed on {node}, which had no fault: {errors}")
+        if errors:
+            raise Unacknowledged(errors)

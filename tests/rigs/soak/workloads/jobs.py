@@ -9,7 +9,7 @@ from typing import Any
 from ..content import Content, Files
 from ..harness import Node, expect, require, until
 from ..model import Hold
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 
 MAX_JOBS = 3
 # How the names of pushed datasets begin.
@@ -71,6 +71,8 @@ class Jobs(Workload):
         status = self.insist([], cancel)
         require(status["state"] in ("cancelled", "completed"), f"a job was not cancelled: {status}")
         self.jobs.append(Job(job, status["state"]))
+        if status["state"] == "completed":
+            raise Unacknowledged(f"the job {job} has completed first")
 
     def remove(self) -> None:
         self.check()

@@ -5,7 +5,7 @@ import time
 from ..blocks import digest, stored_blocks
 from ..content import upload
 from ..harness import DISK_BYTES, MASTERS, WORKERS, Failed, expect, require, until
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 
 
 class Oversized(Workload):
@@ -27,9 +27,11 @@ class Oversized(Workload):
             time.sleep(5)
             status = node.get(f"cluster/pins/status?cid={self.content.cid}")
             require(not status["complete"], f"check 1: a copy is larger than its disk: {status}")
-        except Failed:
-            pass
-        self.remove_all()
+        except Failed as error:
+            if "is too large for this cluster" not in str(error):
+                raise Unacknowledged(error) from None
+        finally:
+            self.remove_all()
 
     def has_left(self) -> None:
         """Neither a late attempt has pinned the folder, nor does a member store its data."""

@@ -7,7 +7,7 @@ from typing import Any
 from ..content import Content, raw_cid, upload
 from ..harness import COPIES, WORKERS, expect, require, until
 from ..model import Hold
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 
 OWNERS = [None, "legal", "web"]
 MAX_PINS = 8
@@ -49,7 +49,7 @@ class Pins(Workload):
         with self.offered(self.any_files()) as content:
             owners = [owner for owner in OWNERS if (owner, content.cid) not in self.used]
             if not owners:
-                return
+                raise Unacknowledged(f"every owner has pinned {content.cid} before")
 
             owner = self.random.choice(owners)
             name = self.random.choice([None, "release", "report"])

@@ -1,6 +1,5 @@
 """Keeps a folder that is larger than any member's disk, and updates it to versions that share most of its parts."""
 
-import contextlib
 import time
 
 from ..blocks import blocks_below, digest, stored_blocks
@@ -8,7 +7,7 @@ from ..buckets import move
 from ..content import Files, in_files_tree
 from ..harness import COPIES, DISK_BYTES, Failed, Node, expect, require, until
 from ..model import Hold
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 
 OWNER = "collector"
 # Few blocks keep the run light.
@@ -46,13 +45,15 @@ class Spread(Workload):
     def archive_file(self) -> None:
         """Exposes a part to the faults of a bucket."""
         name = self.random.choice(SMALL_FILES)
-        # Members may be away, and the part may move.
-        with contextlib.suppress(Failed):
+        try:
             cid = self.cluster.leecher.post(f"/api/v0/files/stat?arg=/ipfs/{self.hold.root}/{name}")["Hash"]
             for node in self.cluster.workers:
-                if node.is_running and digest(cid) in stored_blocks(node):
-                    move(node, "archive", cid)
+                if node.is_running and digest(cid) in stored_blocks(node) and move(node, "archive", cid):
                     return
+        except Failed as error:
+            # Members may be away, and the part may move.
+            raise Unacknowledged(error) from None
+        raise Unacknowledged(f"no worker has archived a block of {name}")
 
     def check(self) -> None:
         """All of it reads back through one member, without the leecher's blocks."""

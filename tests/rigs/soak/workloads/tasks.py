@@ -2,7 +2,7 @@
 
 from ..content import Content, upload
 from ..harness import PATIENCE, require, until
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 from .jobs import checksums
 
 MAX_OPEN_TASKS = 10
@@ -15,23 +15,38 @@ class Tasks(Workload):
         self.text = upload(self.cluster.leecher, {"text": b"some words\n"}, "pin=true")
 
     def actions(self) -> list[Action]:
-        return [self.submit, self.submit, self.submit, self.submit_batch, self.run_job]
+        return [self.send, self.send, self.publish, self.publish, self.send_batch, self.publish_batch, self.run_job]
 
-    def submit(self) -> None:
-        task = {"kind": "word-count", "input": self.text.cid, "direct": self.random.random() < 0.5}
+    def send(self) -> None:
+        self.submit(direct=True)
+
+    def publish(self) -> None:
+        self.submit(direct=False)
+
+    def send_batch(self) -> None:
+        self.submit_batch(direct=True)
+
+    def publish_batch(self) -> None:
+        self.submit_batch(direct=False)
+
+    def submit(self, direct: bool) -> None:
+        task = {"kind": "word-count", "input": self.text.cid, "direct": direct}
         self.open.append(self.insist([], lambda: self.cluster.leecher.post("tasks", task))["id"])
         self.wait_for_oldest()
 
-    def submit_batch(self) -> None:
+    def submit_batch(self, direct: bool) -> None:
         """Its first task is malformed. A fault may leave the others unknown, but each accepted one has to complete."""
         tasks = [{"kind": "No Kind"}] + [{"kind": "word-count", "input": self.text.cid}] * BATCH_TASKS
-        order = {"tasks": tasks, "direct": self.random.random() < 0.5, "timeout_ms": 10_000}
+        order = {"tasks": tasks, "direct": direct, "timeout_ms": 10_000}
         malformed, *others = self.insist([], lambda: self.cluster.leecher.post("tasks/batch", order))["tasks"]
         require(malformed["state"] == "refused", f"a malformed task was not refused: {malformed}")
         require(all(task["state"] in ("pending", "unknown") for task in others), f"a valid task was refused: {others}")
 
-        self.open += [task["id"] for task in others if task["state"] == "pending"]
+        accepted = [task["id"] for task in others if task["state"] == "pending"]
+        self.open += accepted
         self.wait_for_oldest()
+        if len(accepted) < BATCH_TASKS:
+            raise Unacknowledged(f"only {len(accepted)} tasks were accepted: {others}")
 
     def wait_for_oldest(self) -> None:
         while len(self.open) > MAX_OPEN_TASKS:

@@ -1,6 +1,5 @@
 """Moves the copies of all workloads between the members' disks and their buckets."""
 
-import contextlib
 import functools
 import time
 
@@ -8,7 +7,7 @@ from ..buckets import any_copy, is_sound, move
 from ..content import BLOCK_BYTES, Files
 from ..harness import COPIES, Failed, Node, expect, until
 from ..model import Hold
-from .base import Action, Workload
+from .base import Action, Unacknowledged, Workload
 
 OWNER = "archivist"
 
@@ -35,8 +34,11 @@ class Tiers(Workload):
     def restore(self) -> None:
         node, root = self.archived.pop(0)
         # The copy may have been moved, released or damaged since.
-        with contextlib.suppress(Failed):
-            move(node, "restore", root)
+        try:
+            if not move(node, "restore", root):
+                raise Unacknowledged(f"{node} has restored no block of {root}")
+        except Failed as error:
+            raise Unacknowledged(error) from None
 
     def check(self) -> None:
         """Also leaves every member with a pack, which check 3 wants deleted."""
