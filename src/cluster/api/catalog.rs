@@ -8,7 +8,7 @@ use crate::base::{Cid, Kind, Multiaddr, PeerId, cbor, random};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse,
     catalog_messages::{CatalogRequest, CatalogResponse},
-    unexpected,
+    clock, unexpected,
 };
 use crate::cluster::local::resources;
 use crate::cluster::model::refused;
@@ -326,6 +326,17 @@ impl Cluster {
             .clock
             .now_ms()
             .saturating_add(span.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+
+    /// The expiry of a hold that lasts for `ttl`. Unlike [`Cluster::time_in`], it never rests on
+    /// this member's clock alone.
+    #[doc(hidden)]
+    pub fn expiry_in(&self, ttl: Duration) -> BoxFuture<'_, Result<u64, ClusterError>> {
+        Box::pin(async move {
+            let link = self.link()?;
+            clock::learn_time(&link).await?;
+            Ok(self.time_in(ttl))
+        })
     }
 
     fn ask_catalog(

@@ -24,6 +24,12 @@ impl Cluster {
         self.inner.parts.clock.wall().set_wrong(by_ms);
     }
 
+    /// For tests: moves this node's time on by `ms`, which is not a jump of its clock.
+    #[doc(hidden)]
+    pub fn set_time_skipped(&self, ms: u64) {
+        self.inner.parts.clock.set_skipped(ms);
+    }
+
     /// The cluster's current status; workers and leechers ask a master.
     ///
     /// # Errors

@@ -193,6 +193,11 @@ impl JobLeader {
         self.tasks.raft.now_ms()
     }
 
+    /// The time by which jobs expire. It is behind [`Self::now_ms`] after a jump of the clocks.
+    pub fn confirmed_ms(&self) -> u64 {
+        self.tasks.link.confirmed_log_ms()
+    }
+
     pub fn is_leecher(&self, member: &PeerId) -> bool {
         !self.tasks.link.is_member(member)
     }
@@ -310,7 +315,7 @@ impl JobLeader {
         self.check_level().await?;
         self.propose(Command::Write {
             writes,
-            now_ms: self.tasks.link.clock.now_ms(),
+            now_ms: self.tasks.link.clock.confirmed_ms(),
         })
         .await
     }

@@ -9,8 +9,8 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     Member, MemberState,
     alerts::{
-        Alert, Alerts, UnreachedMasters, deletions_paused, draining, duplicate_name, duplicated,
-        failed_copies, few_holders, low_disk, outdated, problems, under_replicated,
+        Alert, Alerts, UnreachedMasters, clock_jumped, deletions_paused, draining, duplicate_name,
+        duplicated, failed_copies, few_holders, low_disk, outdated, problems, under_replicated,
     },
     view::{MemberStatus, ShownState},
 };
@@ -92,6 +92,17 @@ impl Monitor {
             .collect())
     }
 
+    /// A jump of the clocks. What may be an ordinary downtime counts only if it would end a pin.
+    fn clock_problem(&self) -> Result<Option<Alert>, StateError> {
+        let clock = &self.link.clock;
+        let Some(jump) = clock.jump() else {
+            return Ok(None);
+        };
+
+        let expired = self.raft.state().catalog().expired(clock.now_ms(), 1)?;
+        Ok((jump.is_ignored || !expired.is_empty()).then(|| clock_jumped(jump)))
+    }
+
     /// Finds the problems of members and pins. `now` is in milliseconds since boot.
     fn problems(&self, since: &mut UnreachedMasters, now: u64) -> Result<Vec<Alert>, StateError> {
         let members = self.raft.state().members()?;
@@ -114,6 +125,7 @@ impl Monitor {
                 .filter_map(low_disk),
         );
         alerts.extend(self.duplicate_names(&members)?);
+        alerts.extend(self.clock_problem()?);
 
         let running_masters: Vec<PeerId> = members
             .iter()

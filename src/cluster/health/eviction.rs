@@ -69,7 +69,7 @@ impl Monitor {
     async fn free_slots(&self, max_members: u64) -> Result<(), StateError> {
         let status = self.raft.status();
         let state = self.raft.state().clone();
-        let now_ms = self.raft.now_ms();
+        let now_ms = self.link.confirmed_log_ms();
         let masters = status
             .voters
             .iter()
@@ -246,7 +246,7 @@ mod tests {
         look(5 + FREE_SLOTS).await;
         assert_eq!(removed(), []);
 
-        link.clock.wall().set_wrong(2 * 3_600_000);
+        link.clock.set_skipped(2 * 3_600_000);
         look(6 + FREE_SLOTS).await;
         assert_eq!(removed(), [], "below the limit");
         look(5 + FREE_SLOTS).await;

@@ -91,7 +91,7 @@ impl Monitor {
             let facts = state
                 .row::<MemberFacts>(&member.peer.to_string())
                 .map_err(storage)?;
-            let lost_ms = self.raft.now_ms().saturating_sub(member.since_ms);
+            let lost_ms = self.link.confirmed_log_ms().saturating_sub(member.since_ms);
             if lost_ms >= after_ms && facts.is_some_and(|facts| facts.rejoins) {
                 expired.insert(member.node);
             }

@@ -9,13 +9,16 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures::AsyncWriteExt;
 use tokio::sync::mpsc;
 
-use super::{Link, rpc};
-use crate::base::{PeerId, Role, frame, time};
-use crate::cluster::local::{boot_ms, peer_limits::PeerLimits};
+use super::{Link, Master, REQUEST_TIMEOUT, RpcRequest, rpc};
+use crate::base::{Kind, PeerId, Role, frame, spawn_blocking, time};
+use crate::cluster::local::{boot_ms, peer_limits::PeerLimits, saved_time};
 use crate::cluster::model::{
     ClusterError,
-    clocks::{ClockReading, MAX_SKEW_MS, describe_offset},
+    alerts::clock_jumped,
+    clocks::{ClockReading, MAX_LOG_AHEAD_MS, MAX_SKEW_MS, describe_offset},
+    refused,
 };
+use crate::cluster::state::Command;
 use crate::net::{Class, Inbound, Net, NetError};
 
 /// The protocol that serves a master's time: one frame, sent by the side that accepts the stream.
@@ -42,13 +45,14 @@ const MEMBER_POLL_INTERVAL_MS: u64 = 600_000;
 const SKEWED_POLL_INTERVAL_MS: u64 = 60_000;
 /// How often a master that does not answer is polled, once a majority of the clocks is known.
 const UNANSWERED_POLL_INTERVAL_MS: u64 = 5_000;
+/// How often a master saves its confirmed time.
+const SAVE_INTERVAL_MS: u64 = 60_000;
 
 /// One sentence for each wrong clock of this node and of the masters.
 pub fn warnings(link: &Link) -> Vec<String> {
     let clock = &link.clock;
-    let now = link.clock.now();
     let (own, masters) = {
-        let clocks = clock.clocks();
+        let (clocks, now) = clock.observed();
         (clocks.ahead_ms(now), clocks.masters_ahead_ms(now))
     };
     let is_skewed = |ms: &i64| ms.unsigned_abs() > MAX_SKEW_MS;
@@ -72,8 +76,9 @@ pub fn warnings(link: &Link) -> Vec<String> {
         let span = time::span(log_ahead_ms);
         warnings.push(format!(
             "the log's time is {span} ahead of the masters' clocks, because a master's clock was \
-             ahead earlier; it runs at half speed until the clocks catch up, and tasks are still \
-             accepted"
+             ahead earlier; it runs at half speed until the clocks catch up. If it is more than \
+             {} ahead, upgrade all masters, which then set it back",
+            time::span(MAX_LOG_AHEAD_MS)
         ));
     }
     warnings
@@ -115,6 +120,17 @@ pub fn accept(net: &Net) -> mpsc::Receiver<Inbound> {
         .accept(&[PROTOCOL], Class::Control, ACCEPT_BACKLOG)
 }
 
+fn own_reading(link: &Link) -> ClockReading {
+    let log_ms = link.log_ms();
+    let (clocks, now) = link.clock.observed();
+    ClockReading {
+        clock_ms: now.unix_ms,
+        cluster_ms: clocks.clock_ms(now),
+        log_ms,
+        is_confirmed: clocks.is_confirmed(),
+    }
+}
+
 /// Serves this master's time.
 pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
     let limits = PeerLimits::unauthenticated();
@@ -130,12 +146,7 @@ pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
         let own = link.clone();
         link.tasks.spawn("clock", async move {
             let _permit = permit;
-            let clock = &own.clock;
-            let reading = ClockReading {
-                clock_ms: clock.own_ms(),
-                cluster_ms: clock.now_ms(),
-                log_ms: own.log_ms(),
-            };
+            let reading = own_reading(&own);
 
             let sending = async {
                 frame::write(&mut stream, &reading).await?;
@@ -165,7 +176,8 @@ pub async fn compare(link: Arc<Link>) {
             .map(|m| m.peer)
             .filter(|peer| *peer != link.peer)
             .collect();
-        due.retain(|peer, _| masters.contains(peer));
+        // A master that was disconnected may have restarted with another time.
+        due.retain(|peer, _| masters.contains(peer) && link.net.peers().is_connected(peer));
         link.clock
             .clocks()
             .watch(is_master, masters.iter().copied());
@@ -188,7 +200,7 @@ pub async fn compare(link: Arc<Link>) {
                     link.clock.record(peer, reading);
                     if is_master {
                         MASTER_POLL_INTERVAL_MS
-                    } else if reported.is_empty() {
+                    } else if warnings(&link).is_empty() {
                         MEMBER_POLL_INTERVAL_MS
                     } else {
                         SKEWED_POLL_INTERVAL_MS
@@ -226,5 +238,83 @@ pub async fn compare(link: Arc<Link>) {
             EAGER_ROUND_INTERVAL
         };
         tokio::time::sleep(wait).await;
+    }
+}
+
+/// Makes sure that a member which has just started knows the time of a master.
+pub(crate) async fn learn_time(link: &Link) -> Result<(), ClusterError> {
+    let is_known = || link.clock.clocks().is_known();
+    if is_known() {
+        return Ok(());
+    }
+
+    link.wait_for_leader(RpcRequest::Alerts, REQUEST_TIMEOUT)
+        .await?;
+    for master in link.masters() {
+        if !is_known()
+            && link.net.peers().is_connected(&master.peer)
+            && let Ok(reading) = request_time(&link.net, master.peer).await
+        {
+            link.clock.record(master.peer, reading);
+        }
+    }
+
+    let message = "failed to get the cluster's time from a master; try again";
+    is_known()
+        .then_some(())
+        .ok_or_else(|| refused(Kind::Busy, message))
+}
+
+/// On a master: saves the confirmed time, logs jumps, and sets back a log that is far ahead.
+pub async fn keep_time(link: Arc<Link>) {
+    let Some(master) = &link.master else { return };
+    let mut save_at_ms = 0;
+    let mut logged = None;
+
+    while !link.removed.is_cancelled() {
+        if boot_ms() >= save_at_ms
+            && let Some(time) = link.clock.saved()
+        {
+            save_at_ms = boot_ms() + SAVE_INTERVAL_MS;
+            let repo = link.repo.dir().to_owned();
+            if let Ok(Err(error)) = spawn_blocking(move || saved_time::save(&repo, time)).await {
+                debug!(%error, "failed to save the cluster's time");
+            }
+        }
+
+        let jump = link.clock.jump();
+        let current = jump.map(|jump| jump.is_ignored);
+        if current != logged {
+            match jump {
+                Some(jump) => warn!("{}", clock_jumped(jump).message),
+                None => info!("the masters' clocks are trusted again, and expiry follows them"),
+            }
+            logged = current;
+        }
+
+        rewind_log(master).await;
+        tokio::time::sleep(ROUND_INTERVAL).await;
+    }
+}
+
+/// Any entry sets back a log that is far ahead. The leader writes one in case the cluster is idle.
+async fn rewind_log(master: &Master) {
+    let raft = &master.raft;
+    let applied_ms = raft.state().meta().map_or(0, |meta| meta.time_ms);
+    let ahead_ms = applied_ms.saturating_sub(raft.now_ms());
+    if ahead_ms <= MAX_LOG_AHEAD_MS || !*raft.watch_leads().borrow() {
+        return;
+    }
+
+    let payload = Vec::new();
+    if raft
+        .propose_all(vec![Command::Noop { payload }])
+        .await
+        .is_ok()
+    {
+        warn!(
+            "set the log's time back by {}, because a master's clock was ahead earlier",
+            time::span(ahead_ms)
+        );
     }
 }

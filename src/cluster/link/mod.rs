@@ -271,6 +271,14 @@ impl Link {
         }
     }
 
+    /// The log's time, as far as the cluster's clock is confirmed. Records expire by it.
+    pub(crate) fn confirmed_log_ms(&self) -> u64 {
+        let log_ms = self.log_ms();
+        self.clock
+            .lagging_ms()
+            .map_or(log_ms, |confirmed_ms| confirmed_ms.min(log_ms))
+    }
+
     /// Ends the membership when a master's error says that this member was removed. A released
     /// master may also pass on the error about its own removal.
     pub fn note_removal(&self, refusal: &ClusterError) {

@@ -117,7 +117,7 @@ impl Link {
 
             let mut row = before.clone();
             let mut writes = Vec::new();
-            let now_ms = self.clock.now_ms();
+            let now_ms = self.clock.confirmed_ms();
             let output = edit(&mut row, &mut writes)?;
             if row == before && writes.is_empty() {
                 return Ok(output);

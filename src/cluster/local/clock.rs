@@ -1,13 +1,22 @@
 //! The cluster's time on this node, by the rules of [`clocks`](crate::cluster::model::clocks).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::boot_ms;
 use crate::base::{PeerId, time};
-use crate::cluster::model::clocks::{ClockReading, Clocks, LocalTime};
+use crate::cluster::model::{
+    clocks::{ClockReading, Clocks, LocalTime},
+    steady_time::{Jump, SavedTime},
+};
 
 /// How long a leader's first entry, and the first submission, wait for the masters' clocks.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,6 +29,8 @@ pub struct Clock {
 
 struct Inner {
     wall: time::WallClock,
+    /// See [`Clock::set_skipped`].
+    skipped_ms: AtomicU64,
     clocks: Mutex<Clocks>,
     /// Whether the known clocks suffice to give log entries a time.
     settled: watch::Sender<bool>,
@@ -31,6 +42,7 @@ impl Default for Clock {
         Clock {
             inner: Arc::new(Inner {
                 wall: time::WallClock::default(),
+                skipped_ms: AtomicU64::new(0),
                 clocks: Mutex::default(),
                 settled: watch::Sender::new(true),
             }),
@@ -44,25 +56,72 @@ impl Clock {
     }
 
     pub(crate) fn now(&self) -> LocalTime {
+        let skipped_ms = self.inner.skipped_ms.load(Ordering::Relaxed);
         LocalTime {
-            unix_ms: self.own_ms(),
-            boot_ms: boot_ms(),
+            unix_ms: self.inner.wall.unix_ms() + skipped_ms,
+            boot_ms: boot_ms() + skipped_ms,
         }
+    }
+
+    /// The masters' clocks, checked for a jump, with the moment of that check.
+    pub(crate) fn observed(&self) -> (MutexGuard<'_, Clocks>, LocalTime) {
+        let clocks = self.clocks();
+        let now = self.now();
+        (clocks, now)
     }
 
     /// This node's own clock, in milliseconds since 1970.
     pub fn own_ms(&self) -> u64 {
-        self.inner.wall.unix_ms()
+        self.now().unix_ms
     }
 
     /// The cluster's time, which decides whether certificates and tokens have expired.
     pub fn now_ms(&self) -> u64 {
-        self.clocks().clock_ms(self.now())
+        let (clocks, now) = self.observed();
+        clocks.clock_ms(now)
+    }
+
+    /// The time by which a master deletes what has expired. It is the cluster's time, except after
+    /// a jump or a long downtime.
+    pub(crate) fn confirmed_ms(&self) -> u64 {
+        let (clocks, now) = self.observed();
+        clocks
+            .lagging_ms(now)
+            .unwrap_or_else(|| clocks.clock_ms(now))
+    }
+
+    /// The confirmed time, while it is behind the cluster's.
+    pub(crate) fn lagging_ms(&self) -> Option<u64> {
+        let (clocks, now) = self.observed();
+        clocks.lagging_ms(now)
+    }
+
+    pub(crate) fn jump(&self) -> Option<Jump> {
+        let (clocks, now) = self.observed();
+        clocks.jump(now)
+    }
+
+    /// What this master should keep across a restart.
+    pub(crate) fn saved(&self) -> Option<SavedTime> {
+        let (clocks, now) = self.observed();
+        clocks.saved(now)
     }
 
     /// The log's time on a master whose last applied entry has the time `applied_ms`.
-    pub fn log_ms(&self, applied_ms: u64) -> u64 {
-        self.clocks().log_ms(self.now(), applied_ms)
+    /// `may_rewind` is asked if that is far ahead.
+    pub fn log_ms(&self, applied_ms: u64, may_rewind: impl FnOnce() -> bool) -> u64 {
+        let (mut clocks, now) = self.observed();
+        let log_ms = clocks.log_ms(now, applied_ms);
+        let rewind_ms = clocks.rewind_ms(now, log_ms);
+        drop(clocks);
+
+        match rewind_ms {
+            Some(rewind_ms) if may_rewind() => {
+                self.clocks().forget_log();
+                rewind_ms
+            }
+            _ => log_ms,
+        }
     }
 
     /// The log's time on other members, from the masters' responses.
@@ -71,15 +130,21 @@ impl Clock {
     }
 
     /// Resets the clock for a new membership; see [`Clock::settled`].
-    pub fn begin(&self, own: bool, others: impl IntoIterator<Item = PeerId>) {
+    pub(crate) fn begin(
+        &self,
+        own: bool,
+        others: impl IntoIterator<Item = PeerId>,
+        saved: Option<SavedTime>,
+    ) {
         let mut clocks = self.clocks();
+        clocks.resume(saved, self.now().boot_ms);
         clocks.watch(own, others);
         self.inner.settled.send_replace(clocks.settled());
     }
 
     pub(crate) fn record(&self, peer: PeerId, reading: Option<ClockReading>) {
         let mut clocks = self.clocks();
-        clocks.record_reading(peer, reading, boot_ms());
+        clocks.record_reading(peer, reading, self.now().boot_ms);
         if clocks.settled() {
             self.inner.settled.send_replace(true);
         }
@@ -105,6 +170,11 @@ impl Clock {
     #[cfg(test)]
     pub fn heard(&self) -> usize {
         self.clocks().masters_ahead_ms(self.now()).len()
+    }
+
+    /// For tests: pretends that `ms` more have passed, on the wall clock and on the boot clock.
+    pub(crate) fn set_skipped(&self, ms: u64) {
+        self.inner.skipped_ms.store(ms, Ordering::Relaxed);
     }
 
     /// The wall clock, which tests set wrong.

@@ -168,7 +168,13 @@ pub fn save(repo: &Path, file: &MemberFile) -> Result<(), ClusterError> {
 /// Removes the membership, the cluster's key and its settings from `repo`; missing ones are no
 /// error.
 pub fn remove(repo: &Path) -> Result<(), ClusterError> {
-    for path in [member_path(repo), key_path(repo), MemberValues::path(repo)] {
+    let paths = [
+        member_path(repo),
+        key_path(repo),
+        MemberValues::path(repo),
+        super::saved_time::path(repo),
+    ];
+    for path in paths {
         match fs::remove_file(&path).and_then(|()| fs::File::open(folder(repo))?.sync_all()) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(storage(&path, e)),
             _ => {}

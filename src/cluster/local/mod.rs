@@ -11,6 +11,7 @@ pub mod peer_limits;
 pub mod privacy_marks;
 pub mod resources;
 pub mod round_trips;
+pub mod saved_time;
 pub mod seen_leechers;
 
 use std::sync::Arc;

@@ -103,6 +103,7 @@ async fn record(link: &Link) -> Result<bool, ClusterError> {
     }
 
     writes.truncate(MAX_ROWS_PER_ENTRY);
+    let now_ms = link.clock.confirmed_ms();
     link.propose_one(Command::Write { writes, now_ms }, LOG_TIMEOUT)
         .await?;
     Ok(false)

@@ -31,15 +31,14 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The command that lets a member return. It must precede the removal in the log.
 pub(crate) fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
-    let now_ms = link.clock.now_ms();
     let eviction = Eviction {
         node: member.node,
         cause,
-        at_ms: now_ms,
+        at_ms: link.clock.now_ms(),
     };
     Command::Write {
         writes: vec![Evictions::write(&member.peer.to_string(), Some(&eviction))],
-        now_ms,
+        now_ms: link.clock.confirmed_ms(),
     }
 }
 
@@ -56,7 +55,7 @@ pub(crate) async fn withdraw(
 
     let command = Command::Write {
         writes: vec![Evictions::write(&key, None)],
-        now_ms: link.clock.now_ms(),
+        now_ms: link.clock.confirmed_ms(),
     };
     link.propose_one(command, LOG_TIMEOUT).await?;
     state.member(eviction.node).map_err(storage)

@@ -8,11 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ClusterId, MemberState,
+    clocks::describe_offset,
     resources::{MemberResources, Resources},
+    steady_time::Jump,
     view::{MemberStatus, ShownState},
 };
 use crate::base::{
-    Cid, OrderBy, PeerId, Role,
+    Cid, OrderBy, PeerId, Role, time,
     units::{format_size, plural},
 };
 
@@ -32,7 +34,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 19] = [
+pub(in crate::cluster) const ALL: [&str; 20] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -52,6 +54,7 @@ pub(in crate::cluster) const ALL: [&str; 19] = [
     "members-stranded",
     "privacy-gap",
     "deletions-paused",
+    "clock-jumped",
 ];
 /// The names of the alerts that only the leader can detect; [`problems`] finds the others.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
@@ -331,6 +334,26 @@ pub(in crate::cluster) fn under_replicated(
 pub(in crate::cluster) fn deletions_paused(reason: String) -> Alert {
     let message = format!("members neither reclaim space nor collect garbage, because {reason}");
     alert("deletions-paused", None, message)
+}
+
+/// The alert for masters whose clocks differ from the confirmed time.
+pub(in crate::cluster) fn clock_jumped(jump: Jump) -> Alert {
+    let offset = describe_offset(jump.ahead_ms);
+    let remaining = time::span(jump.remaining_ms);
+    let effect = if jump.is_ignored {
+        format!("so the cluster keeps its own time for another {remaining}")
+    } else {
+        format!(
+            "after a downtime or a jump, so pins, tokens and results that expired in between are \
+             kept for another {remaining}"
+        )
+    };
+
+    let message = format!(
+        "the masters' clocks are {offset} the cluster's last confirmed time, {effect}: if the \
+         clocks are wrong, set them before then, for example with NTP"
+    );
+    alert("clock-jumped", None, message)
 }
 
 /// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full

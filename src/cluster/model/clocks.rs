@@ -1,19 +1,26 @@
 //! Sans-IO: the cluster's time, agreed by masters whose clocks may differ.
 //!
 //! The cluster's clock is the time that a majority of the masters' clocks has reached, so one clock
-//! that is ahead has no effect. The log's time follows it and never goes back: if it is ahead, it
-//! runs at half speed until the clock has caught up, because deadlines and retries of tasks depend
-//! on it.
+//! that is ahead has no effect. Masters also [doubt its jumps](super::steady_time), and the other
+//! members take their result.
+//!
+//! The log's time follows the cluster's clock. If it is slightly ahead, it runs at half speed until
+//! the clock has caught up, because deadlines and retries of tasks depend on it. If it is far
+//! ahead, it is set back.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::steady_time::{Jump, SavedTime, SteadyTime};
 use crate::base::{CollectMap, PeerId, time};
 
 /// Largest difference from the cluster's clock at which a node still uses its own clock, in
 /// milliseconds.
 pub const MAX_SKEW_MS: u64 = 30_000;
+/// A log whose time is further ahead than this is set back, in milliseconds. Applying entries
+/// depends on the value, so another one needs a feature level.
+pub(crate) const MAX_LOG_AHEAD_MS: u64 = 300_000;
 
 /// This machine's clocks at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +40,9 @@ pub struct ClockReading {
     pub cluster_ms: u64,
     /// The time of the master's log.
     pub log_ms: u64,
+    /// Whether `cluster_ms` is the master's confirmed time.
+    #[serde(default)]
+    pub is_confirmed: bool,
 }
 
 /// Another master's clocks.
@@ -50,7 +60,9 @@ enum MasterClock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Offsets {
     clock: i64,
+    cluster: i64,
     log: i64,
+    is_confirmed: bool,
 }
 
 /// The masters' clocks as one member knows them.
@@ -59,6 +71,8 @@ pub struct Clocks {
     /// Whether this node is a master, so that its own clock counts.
     own: bool,
     masters: BTreeMap<PeerId, MasterClock>,
+    /// On a master that has a saved time, or has heard a majority of the masters.
+    steady: Option<SteadyTime>,
     /// The latest known time of the log.
     last_log_ms: u64,
     /// When `last_log_ms` was seen, in milliseconds since boot.
@@ -78,11 +92,11 @@ pub fn describe_offset(ahead_ms: i64) -> String {
 }
 
 /// The time that a clock with this offset shows at `boot_ms`.
-fn time_at(offset: i64, boot_ms: u64) -> u64 {
+pub(super) fn time_at(offset: i64, boot_ms: u64) -> u64 {
     boot_ms.saturating_add_signed(offset)
 }
 
-fn difference(a_ms: u64, b_ms: u64) -> i64 {
+pub(super) fn difference(a_ms: u64, b_ms: u64) -> i64 {
     i64::try_from(i128::from(a_ms) - i128::from(b_ms)).unwrap_or(i64::MAX)
 }
 
@@ -106,11 +120,11 @@ impl Clocks {
     pub fn record_reading(&mut self, peer: PeerId, reading: Option<ClockReading>, boot_ms: u64) {
         if let Some(master) = self.masters.get_mut(&peer) {
             *master = match reading {
-                Some(ClockReading {
-                    clock_ms, log_ms, ..
-                }) => MasterClock::Heard(Offsets {
-                    clock: difference(clock_ms, boot_ms),
-                    log: difference(log_ms, boot_ms),
+                Some(reading) => MasterClock::Heard(Offsets {
+                    clock: difference(reading.clock_ms, boot_ms),
+                    cluster: difference(reading.cluster_ms, boot_ms),
+                    log: difference(reading.log_ms, boot_ms),
+                    is_confirmed: reading.is_confirmed,
                 }),
                 None => MasterClock::Unsupported,
             };
@@ -127,6 +141,11 @@ impl Clocks {
         2 * (heard + usize::from(self.own)) > self.masters.len() + usize::from(self.own)
     }
 
+    /// Whether the cluster's clock rests on more than the clock of a worker or leecher.
+    pub(crate) fn is_known(&self) -> bool {
+        self.own || self.masters.values().any(|m| *m != MasterClock::Unheard)
+    }
+
     fn heard(&self) -> impl Iterator<Item = (PeerId, Offsets)> {
         self.masters
             .iter()
@@ -137,9 +156,10 @@ impl Clocks {
     }
 
     fn majority_ms(&self, now: LocalTime) -> u64 {
+        let offset = |of: Offsets| if self.own { of.clock } else { of.cluster };
         let mut clocks: Vec<u64> = self
             .heard()
-            .map(|(_, offsets)| time_at(offsets.clock, now.boot_ms))
+            .map(|(_, offsets)| time_at(offset(offsets), now.boot_ms))
             .collect();
         if self.own {
             clocks.push(now.unix_ms);
@@ -147,8 +167,8 @@ impl Clocks {
         lower_median(clocks).unwrap_or(now.unix_ms)
     }
 
-    /// The cluster's clock: this node's own unless it is off by more than [`MAX_SKEW_MS`].
-    pub fn clock_ms(&self, now: LocalTime) -> u64 {
+    /// The time of the majority: this node's own unless it is off by more than [`MAX_SKEW_MS`].
+    fn shown_ms(&self, now: LocalTime) -> u64 {
         let majority = self.majority_ms(now);
         if now.unix_ms.abs_diff(majority) <= MAX_SKEW_MS {
             now.unix_ms
@@ -157,18 +177,82 @@ impl Clocks {
         }
     }
 
+    /// Starts a membership, with the time that this master saved before it stopped.
+    pub(crate) fn resume(&mut self, saved: Option<SavedTime>, boot_ms: u64) {
+        self.steady = saved.map(|saved| SteadyTime::resume(saved, boot_ms));
+    }
+
+    /// On a master, notices jumps of the clocks. Call it before reading a time.
+    pub(crate) fn observe(&mut self, now: LocalTime) {
+        let is_starting = self.steady.as_ref().is_none_or(SteadyTime::is_resumed);
+        if !self.own || is_starting && !self.settled() {
+            return;
+        }
+
+        // A master that has kept running knows how long this one was down.
+        if is_starting && let Some(confirmed_ms) = self.confirmed_by_others_ms(now) {
+            self.steady = Some(SteadyTime::new(confirmed_ms, now.boot_ms));
+        }
+
+        let shown_ms = self.shown_ms(now);
+        self.steady
+            .get_or_insert_with(|| SteadyTime::new(shown_ms, now.boot_ms))
+            .observe(shown_ms, now.boot_ms);
+    }
+
+    fn confirmed_by_others_ms(&self, now: LocalTime) -> Option<u64> {
+        let confirmed = self.heard().filter(|(_, offsets)| offsets.is_confirmed);
+        let times = confirmed.map(|(_, offsets)| time_at(offsets.cluster, now.boot_ms));
+        lower_median(times.collect())
+    }
+
+    /// The cluster's clock.
+    pub fn clock_ms(&self, now: LocalTime) -> u64 {
+        let shown_ms = self.shown_ms(now);
+        self.steady
+            .as_ref()
+            .map_or(shown_ms, |steady| steady.clock_ms(shown_ms, now.boot_ms))
+    }
+
+    /// Whether this is a master whose cluster's clock is confirmed.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.steady.as_ref().is_some_and(SteadyTime::is_confirmed)
+    }
+
+    /// The confirmed time, if it is behind the cluster's clock.
+    pub(crate) fn lagging_ms(&self, now: LocalTime) -> Option<u64> {
+        let steady = self.steady.as_ref().filter(|time| !time.is_confirmed())?;
+        Some(steady.confirmed_ms(now.boot_ms))
+    }
+
+    pub(crate) fn jump(&self, now: LocalTime) -> Option<Jump> {
+        self.steady.as_ref()?.jump(now.boot_ms)
+    }
+
+    pub(crate) fn saved(&self, now: LocalTime) -> Option<SavedTime> {
+        Some(self.steady.as_ref()?.saved(now.boot_ms))
+    }
+
+    /// The time with which single clocks are compared.
+    fn reference_ms(&self, now: LocalTime) -> u64 {
+        match self.jump(now) {
+            Some(jump) if jump.is_ignored => self.clock_ms(now),
+            _ => self.majority_ms(now),
+        }
+    }
+
     /// How far this node's clock is ahead of the cluster's, or behind when negative.
     pub fn ahead_ms(&self, now: LocalTime) -> i64 {
-        difference(now.unix_ms, self.majority_ms(now))
+        difference(now.unix_ms, self.reference_ms(now))
     }
 
     /// How far the other masters' known clocks are ahead of the cluster's.
     pub fn masters_ahead_ms(&self, now: LocalTime) -> Vec<(PeerId, i64)> {
-        let majority = self.majority_ms(now);
+        let reference_ms = self.reference_ms(now);
         self.heard()
             .map(|(peer, offsets)| {
                 let clock_ms = time_at(offsets.clock, now.boot_ms);
-                (peer, difference(clock_ms, majority))
+                (peer, difference(clock_ms, reference_ms))
             })
             .collect()
     }
@@ -194,6 +278,18 @@ impl Clocks {
         }
 
         self.clock_ms(now).max(half_speed_ms)
+    }
+
+    /// The time to which a log at `log_ms` should be set back, if it is far ahead.
+    pub(crate) fn rewind_ms(&self, now: LocalTime, log_ms: u64) -> Option<u64> {
+        self.steady.as_ref()?;
+        let clock_ms = self.clock_ms(now);
+        (log_ms.saturating_sub(clock_ms) > MAX_LOG_AHEAD_MS).then_some(clock_ms)
+    }
+
+    /// Forgets the latest time of the log, which is being set back.
+    pub(crate) fn forget_log(&mut self) {
+        self.last_log_ms = 0;
     }
 }
 
@@ -231,6 +327,7 @@ mod tests {
                     clock_ms,
                     cluster_ms: T,
                     log_ms: clock_ms,
+                    is_confirmed: false,
                 }),
                 now.boot_ms,
             );
@@ -316,6 +413,7 @@ mod tests {
                 clock_ms: T,
                 cluster_ms: T,
                 log_ms: T,
+                is_confirmed: false,
             }),
             5_000,
         );
@@ -359,6 +457,30 @@ mod tests {
     }
 
     #[test]
+    fn a_restarted_master_takes_the_time_that_another_has_confirmed() {
+        // The other master's clock has jumped too, and it holds on to the right time.
+        let (mut clocks, at) = master(900 * HOUR, &[900 * HOUR]);
+        let saved = SavedTime {
+            confirmed_ms: T - 50 * HOUR as u64,
+            waited_ms: 0,
+        };
+        clocks.resume(Some(saved), at.boot_ms);
+        clocks.observe(at);
+        assert_eq!(clocks.lagging_ms(at), Some(saved.confirmed_ms));
+
+        let (other, _) = clocks.heard().next().unwrap();
+        let reading = ClockReading {
+            clock_ms: at.unix_ms,
+            cluster_ms: T,
+            log_ms: T,
+            is_confirmed: true,
+        };
+        clocks.record_reading(other, Some(reading), at.boot_ms);
+        clocks.observe(at);
+        assert_eq!((clocks.clock_ms(at), clocks.lagging_ms(at)), (T, None));
+    }
+
+    #[test]
     fn members_without_a_log_use_the_masters_clocks() {
         let mut clocks = Clocks::default();
         let peers = peers();
@@ -370,6 +492,7 @@ mod tests {
                     clock_ms: T,
                     cluster_ms: T,
                     log_ms,
+                    is_confirmed: false,
                 }),
                 5_000,
             );

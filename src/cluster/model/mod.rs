@@ -40,6 +40,7 @@ pub mod secret;
 pub(crate) mod setting;
 #[doc(hidden)]
 pub mod spec;
+pub(crate) mod steady_time;
 #[doc(hidden)]
 pub mod task;
 pub(crate) mod timing;

@@ -246,7 +246,7 @@ impl PinTracker {
         if !known.is_some_and(|known| known.is_close_to(&site)) {
             let command = Command::Write {
                 writes: vec![Sites::write(&key, Some(&site))],
-                now_ms: self.raft.now_ms(),
+                now_ms: self.link.clock.confirmed_ms(),
             };
             self.link.propose_one(command, LOG_TIMEOUT).await?;
         }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::base::{Cid, NodeId, PeerId, time};
 use crate::cluster::link::pin_messages::{CopiesResponse, PAGE, PinState, PinStatus};
-use crate::cluster::model::{ClusterError, storage};
+use crate::cluster::model::{ClusterError, clocks::MAX_LOG_AHEAD_MS, storage};
 use crate::cluster::settings;
 use crate::cluster::state::PinId;
 
@@ -50,10 +50,9 @@ impl Census {
 async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
     let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
     let groups = under_replicated_groups(tracker, None)?;
-    let due_ms = tracker
-        .raft
-        .now_ms()
-        .saturating_sub(GRACE_PERIOD.as_millis() as u64);
+    // A record may be dated far ahead if the log's time was set back.
+    let now_ms = tracker.raft.now_ms();
+    let new_ms = now_ms.saturating_sub(GRACE_PERIOD.as_millis() as u64)..now_ms + MAX_LOG_AHEAD_MS;
 
     let mut census = Census::default();
     let mut after = None;
@@ -67,7 +66,9 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
 
     loop {
         let (mut rows, next) = page(tracker, &groups, after)?;
-        rows.retain(|(_, pin)| pin.time_ms <= due_ms && (pin.task.is_none() || copies_results));
+        rows.retain(|(_, pin)| {
+            !new_ms.contains(&pin.time_ms) && (pin.task.is_none() || copies_results)
+        });
         for (pin, status) in of_copied(tracker, rows).await? {
             if !PinState::UnderReplicated.matches(&status) {
                 continue;

@@ -255,7 +255,7 @@ impl PinTracker {
         let writes = Vec::from_iter(former.map(|node| Sites::write(&Sites::key(node), None)));
         (!writes.is_empty()).then(|| Command::Write {
             writes,
-            now_ms: self.raft.now_ms(),
+            now_ms: self.link.clock.confirmed_ms(),
         })
     }
 
@@ -347,10 +347,11 @@ impl PinTracker {
         };
 
         let raft = self.raft.clone();
+        let now_ms = self.link.clock.confirmed_ms();
         let mut moved = std::mem::take(planning_state);
         let planning = spawn_blocking(move || {
             let started = time::now();
-            let commands = moved.plan(raft.state(), conditions, &reports, raft.now_ms());
+            let commands = moved.plan(raft.state(), conditions, &reports, now_ms);
             moved.last_duration = started.elapsed();
             (moved, commands)
         });

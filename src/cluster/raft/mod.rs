@@ -222,7 +222,7 @@ impl Raft {
         self.inner.events.subscribe()
     }
 
-    /// The time that the next log entry would have, in milliseconds since 1970. It never decreases.
+    /// The time that the next log entry would have, in milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         self.inner.time.now_ms()
     }

@@ -24,7 +24,7 @@ use super::{
 use crate::base::{Kind, NodeId, Tasks, cbor, time::now};
 use crate::cluster::local::clock::Clock;
 use crate::cluster::state::{
-    Command, Entry, Reply, Request,
+    Command, Entry, REWIND_LEVEL, Reply, Request,
     command::{MAX_ENTRY_BYTES, MAX_ENTRY_REQUESTS},
 };
 
@@ -38,8 +38,9 @@ pub(crate) struct LogClock {
 impl LogClock {
     pub fn now_ms(&self) -> u64 {
         // An unreadable state stops this node elsewhere.
-        self.clock
-            .log_ms(self.state.meta().map_or(0, |meta| meta.time_ms))
+        let applied_ms = self.state.meta().map_or(0, |meta| meta.time_ms);
+        let may_rewind = || self.state.level().is_ok_and(|level| level >= REWIND_LEVEL);
+        self.clock.log_ms(applied_ms, may_rewind)
     }
 }
 
@@ -119,18 +120,12 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts the task that proposes.
-    pub fn start(
-        node: NodeId,
-        raft: OpenRaft,
-        last_ms: u64,
-        time: LogClock,
-        tasks: &Tasks,
-    ) -> Self {
+    pub fn start(node: NodeId, raft: OpenRaft, time: LogClock, tasks: &Tasks) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUE_CAPACITY);
         let linger = watch::Sender::new(Duration::ZERO);
         tasks.spawn(
             "raft proposer",
-            run(node, raft, last_ms, time, linger.subscribe(), inbox),
+            run(node, raft, time, linger.subscribe(), inbox),
         );
         Proposer { queue, linger }
     }
@@ -198,7 +193,6 @@ impl Proposer {
 async fn run(
     node: NodeId,
     raft: OpenRaft,
-    mut last_ms: u64,
     time: LogClock,
     linger: watch::Receiver<Duration>,
     mut inbox: mpsc::Receiver<Proposal>,
@@ -255,14 +249,13 @@ async fn run(
         }
 
         last_entry = now();
-        last_ms = last_ms.max(time.now_ms());
         let mut requests = Vec::with_capacity(batch.request_count);
         let mut callers = Vec::with_capacity(batch.proposals.len());
         for proposal in batch.proposals {
             callers.push((proposal.requests.len(), proposal.reply_to));
             requests.extend(proposal.requests);
         }
-        let entry = Entry::encode_parts(last_ms, node, &requests);
+        let entry = Entry::encode_parts(time.now_ms(), node, &requests);
 
         let (responder, outcome) = ProgressResponder::complete_only();
         match raft

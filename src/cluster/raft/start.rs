@@ -238,7 +238,7 @@ async fn start_by(
     };
     let state = machine.reader();
     // Before any vote: a build that cannot read the state must not take part.
-    let last_ms = state.meta().map_err(state_error)?.time_ms;
+    state.meta().map_err(state_error)?;
     let config = Arc::new(config(timing, snapshots)?);
     let timers = TimerClock::new();
     let raft = timers
@@ -253,7 +253,7 @@ async fn start_by(
         clock,
         state: state.clone(),
     };
-    let proposer = Proposer::start(node, raft.clone(), last_ms, time.clone(), tasks);
+    let proposer = Proposer::start(node, raft.clone(), time.clone(), tasks);
     heartbeats::start(
         raft.clone(),
         timing,

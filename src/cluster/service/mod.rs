@@ -18,6 +18,7 @@ use super::{
         Dependencies,
         member_file::{self, MemberFile},
         peer_limits::PeerLimits,
+        saved_time,
     },
     membership::{Members, contacts, discovery, introduction, relay},
     model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
@@ -190,14 +191,15 @@ pub(crate) fn start(
     Box::pin(async move {
         let tasks = parts.tasks.child();
         let me = parts.net.local_peer();
-        let others = file.masters.iter().map(|m| m.peer);
-        parts
-            .clock
-            .begin(file.role == Role::Master, others.filter(|peer| *peer != me));
+        let masters = file.masters.iter().map(|m| m.peer);
+        let others = masters.filter(|peer| *peer != me);
+        let is_master = file.role == Role::Master;
+        let saved = None;
+        parts.clock.begin(is_master, others, saved);
 
         let mut clock_requests = None;
         let mut master = None;
-        if file.role == Role::Master {
+        if is_master {
             clock_requests = Some(clock::accept(&parts.net));
             master = Some(start_raft(parts, &file, &tasks).await?);
         }
@@ -255,6 +257,7 @@ pub(crate) fn start(
             tasks.spawn("sessions", session::server::run(master.tasks.clone()));
             tasks.spawn("relay server", relay::serve(link.clone()));
             tasks.spawn("clock server", clock::serve(link.clone(), clock_requests));
+            tasks.spawn("confirmed time", clock::keep_time(link.clone()));
             tasks.spawn(
                 "masters' addresses",
                 connections::save_addresses(link.clone()),

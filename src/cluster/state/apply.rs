@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    MAX_SETTINGS, ROWS_LEVEL,
+    MAX_SETTINGS, REWIND_LEVEL, ROWS_LEVEL,
     command::{
         Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request,
     },
@@ -15,6 +15,7 @@ use super::{
     view::{Overlay, StateRead},
 };
 use crate::base::{Kind, NodeId, PeerId};
+use crate::cluster::model::clocks::MAX_LOG_AHEAD_MS;
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +77,12 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
         assignees: BTreeMap::new(),
         events: Vec::new(),
     };
+
+    let log_ahead_ms = before.time_ms.saturating_sub(entry.time_ms);
+    if old_level >= REWIND_LEVEL && log_ahead_ms > MAX_LOG_AHEAD_MS {
+        context.meta.time_ms = entry.time_ms;
+        context.rewind_members()?;
+    }
 
     let mut replies = Vec::with_capacity(entry.requests.len());
     for (at, request) in entry.requests.iter().enumerate() {

@@ -288,7 +288,7 @@ pub enum Command {
     Write {
         /// The changes, with their conditions.
         writes: Vec<super::rows::Write>,
-        /// The cluster's time at the proposer, in milliseconds since 1970.
+        /// The proposer's confirmed time, in milliseconds since 1970.
         now_ms: u64,
     },
     /// Changes the catalog of pins, and their records with it; from feature level 5 on.

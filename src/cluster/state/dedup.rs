@@ -12,7 +12,7 @@ use super::{
     error::StateError,
     reader::get,
     records::{self, REPLIES, REPLY_TIMES, ReplyRecord},
-    view::StateRead,
+    view::{Row, StateRead},
 };
 
 /// Runs `request` unless it ran before. Refusals are not stored: the client may retry with the same
@@ -65,10 +65,17 @@ pub(super) fn run_once<'s, 'o>(
     Ok(reply)
 }
 
-/// Removes the oldest stored reply if it is old enough; returns whether it was.
+/// Removes the oldest stored reply if it is old enough, or else one from before the log's time was
+/// set back. Returns whether there was one.
 fn evict_oldest(context: &mut EntryContext<'_, '_>) -> Result<bool, StateError> {
     let before = context.meta.time_ms.saturating_sub(REPLY_KEPT_MS);
-    Ok(drop_before(context, before, 1)? > 0)
+    if drop_before(context, before, 1)? > 0 {
+        return Ok(true);
+    }
+
+    let future = context.meta.time_ms.saturating_add(1).to_be_bytes();
+    let rows = context.view.range(REPLY_TIMES, &future, None, 1)?;
+    Ok(drop_replies(context, rows) > 0)
 }
 
 /// Removes stored replies older than `before_ms`, but none younger than an hour.
@@ -90,8 +97,12 @@ fn drop_before(
     let rows = context
         .view
         .range(REPLY_TIMES, &[], Some(&before_ms.to_be_bytes()), limit)?;
-    let dropped = rows.len() as u64;
+    Ok(drop_replies(context, rows))
+}
 
+/// Removes the replies of these rows of [`REPLY_TIMES`]; returns their number.
+fn drop_replies(context: &mut EntryContext<'_, '_>, rows: Vec<Row>) -> u64 {
+    let dropped = rows.len() as u64;
     for (key, _) in rows {
         context
             .view
@@ -99,5 +110,5 @@ fn drop_before(
         context.view.delete(REPLY_TIMES, key);
     }
     context.meta.replies = context.meta.replies.saturating_sub(dropped);
-    Ok(dropped)
+    dropped
 }

@@ -13,7 +13,7 @@ use super::{
 use crate::base::Kind;
 
 /// The highest feature level this build supports.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 /// From this level on a task's row lists its failed attempts.
 pub(super) const FAILURES_LEVEL: u32 = 2;
 /// From this level on the log may hold [`Command::Return`] and [`Command::Supersede`].
@@ -31,6 +31,8 @@ pub(crate) const PRIVACY_LEVEL: u32 = 6;
 pub(crate) const SPLIT_LEVEL: u32 = 6;
 /// From this level on each hold has its own numbers of copies, and the registry is in the log.
 pub const HOLDS_LEVEL: u32 = 6;
+/// From this level on an entry whose time is far behind the log's sets the log's time back.
+pub(crate) const REWIND_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.

@@ -14,7 +14,7 @@ use super::{
     records::{
         self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, SETTINGS, SettingRecord, node_key,
     },
-    view::Overlay,
+    view::{Overlay, StateRead},
 };
 
 /// The initial membership of a new epoch.
@@ -239,6 +239,19 @@ impl EntryContext<'_, '_> {
         self.view
             .put(MEMBERS, node_key(node), records::encode(&row));
         self.events.push(Event::MemberChanged { node });
+    }
+
+    /// After the log's time was set back, dates no member's state later than that. Otherwise a lost
+    /// member would keep its copies and its vote.
+    pub(super) fn rewind_members(&mut self) -> Result<(), StateError> {
+        for (_, bytes) in self.view.range(MEMBERS, &[], None, usize::MAX)? {
+            let mut row: MemberRow = records::decode(MEMBERS, &bytes)?;
+            if row.member.state != MemberState::Removed && row.member.since_ms > self.meta.time_ms {
+                row.member.since_ms = self.meta.time_ms;
+                self.save(row);
+            }
+        }
+        Ok(())
     }
 
     fn replace_with_tombstone(&mut self, mut row: MemberRow) {

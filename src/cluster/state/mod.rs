@@ -42,6 +42,7 @@ pub use command::{Command, Entry, Event, PinChange, Reply, Request};
 pub use error::StateError;
 pub use level::FEATURE_LEVEL;
 pub use level::HOLDS_LEVEL;
+pub(crate) use level::REWIND_LEVEL;
 pub(crate) use level::{PRIVACY_LEVEL, ROWS_LEVEL, SPLIT_LEVEL};
 pub(crate) use member_cache::MemberCache;
 pub(crate) use members::{NewEpoch, begin_epoch};

@@ -222,7 +222,7 @@ async fn a_proposal_ends_after_a_week() {
     );
 
     for master in [&first, &second] {
-        master.cluster.set_clock_wrong(8 * 24 * 3_600_000);
+        master.cluster.set_time_skipped(8 * 24 * 3_600_000);
     }
     poll("it is not listed", async || {
         second

@@ -71,7 +71,7 @@ async fn renew_until_released(cluster: Cluster, entry: Entry, mut released: ones
 
 async fn renew(cluster: &Cluster, entry: &Entry) -> Result<(), ClusterError> {
     let entry = Entry {
-        expires_ms: Some(cluster.time_in(LEASE_TTL)),
+        expires_ms: Some(cluster.expiry_in(LEASE_TTL).await?),
         ..entry.clone()
     };
     cluster.put_entries(vec![entry], None).boxed().await

@@ -250,7 +250,7 @@ impl Registry {
             self.hold_in_parts(
                 cluster,
                 Entry {
-                    expires_ms: Some(cluster.time_in(LEASE_TTL)),
+                    expires_ms: Some(cluster.expiry_in(LEASE_TTL).await?),
                     ..lease.clone()
                 },
             )
@@ -394,7 +394,7 @@ async fn wait_for_copies(
         && let Ok(pool) = Pool::new(Some(status.target as u8), status.target as u8, None)
     {
         let entry = Entry {
-            expires_ms: Some(cluster.time_in(LEASE_TTL)),
+            expires_ms: Some(cluster.expiry_in(LEASE_TTL).await?),
             ..lease.clone()
         };
         match cluster.put_entries(vec![entry], Some(pool)).await {
@@ -422,7 +422,7 @@ async fn wait_for_copies(
 
 async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {
     let entry = Entry {
-        expires_ms: Some(cluster.time_in(LEASE_TTL)),
+        expires_ms: Some(cluster.expiry_in(LEASE_TTL).await?),
         ..lease.clone()
     };
     Box::pin(cluster.put_entries(vec![entry], None)).await

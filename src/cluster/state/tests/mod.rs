@@ -189,6 +189,28 @@ fn kind(reply: &Reply) -> Option<Kind> {
 }
 
 #[test]
+fn only_from_level_7_does_an_entry_set_the_time_back() {
+    const AHEAD_MS: u64 = START_MS + 400 * 24 * 3_600_000;
+    let mut machine = TestMachine::founded();
+    let log_ms_after = |machine: &mut TestMachine, time_ms| {
+        machine.time_ms = time_ms;
+        machine.entry(Vec::new());
+        machine.state.meta().unwrap().time_ms
+    };
+
+    machine.time_ms = AHEAD_MS;
+    let node = machine.worker(2);
+    machine.one(Command::Lost { node });
+    assert_eq!(log_ms_after(&mut machine, START_MS), AHEAD_MS);
+
+    machine.raise_level();
+    assert_eq!(log_ms_after(&mut machine, AHEAD_MS - 300_000), AHEAD_MS);
+    assert_eq!(log_ms_after(&mut machine, START_MS), START_MS);
+    let member = machine.state.member(node).unwrap().unwrap();
+    assert_eq!(member.since_ms, START_MS);
+}
+
+#[test]
 fn founding_happens_once_and_first() {
     let mut machine = TestMachine::new();
     assert_eq!(

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::session::ToWorker;
+use crate::cluster::model::clocks::MAX_LOG_AHEAD_MS;
 use crate::cluster::settings;
 use crate::cluster::state::StateError;
 use crate::cluster::tasks::plan::{prefetch::MAX_WINDOW, scheduler::PATIENCE_MS};
@@ -86,8 +87,10 @@ impl Leader {
     /// slot.
     pub(super) fn review(&mut self, key: QueueKey, now: u64) -> Option<Wait> {
         let task = self.pending.queue.get(&key)?;
+        // A longer wait is from before the log's time was set back.
         if task.not_before_ms > 0
-            && let remaining_ms @ 1.. = task.not_before_ms.saturating_sub(self.raft.now_ms())
+            && let remaining_ms @ 1..MAX_LOG_AHEAD_MS =
+                task.not_before_ms.saturating_sub(self.raft.now_ms())
         {
             // The log's clock may jump.
             return Some(Wait::until(now + remaining_ms.min(ANSWER_TIMEOUT_MS)));

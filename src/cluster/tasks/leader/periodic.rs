@@ -13,7 +13,7 @@ use super::{
 use crate::base::NodeId;
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{Fence, TaskId};
-use crate::cluster::state::{Command, MAX_ATTEMPTS, Request};
+use crate::cluster::state::{Command, MAX_ATTEMPTS, MAX_TASKS, Request};
 
 /// The interval of [`Leader::tick`].
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -188,8 +188,14 @@ impl Leader {
 
     /// Deletes the records whose retention has expired.
     fn forget(&mut self, now: u64) {
-        self.forgetting = true;
         self.last_forget_ms = now;
+
+        // Results go with their records, so these wait for a confirmed time while there is room.
+        let records = self.raft.state().meta().map_or(0, |meta| meta.tasks);
+        if self.link.clock.lagging_ms().is_some() && records < MAX_TASKS / 2 {
+            return;
+        }
+        self.forgetting = true;
 
         let raft = self.raft.clone();
         self.start(async move {

@@ -213,7 +213,7 @@ mod tests {
                 .contains(&author.to_string())
         );
 
-        master.cluster.set_clock_wrong(180_000);
+        master.cluster.set_time_skipped(180_000);
         poll("the records are pruned", async || {
             (raft.state().meta().unwrap().tasks == 2).then_some(())
         })

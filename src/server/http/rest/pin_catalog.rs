@@ -291,7 +291,10 @@ pub(super) async fn add(
         ));
     }
     let pool = pins.pool()?;
-    let expires_ms = ttl.map(|ttl| cluster.time_in(ttl));
+    let expires_ms = match ttl {
+        Some(ttl) => Some(cluster.expiry_in(ttl).await?),
+        None => None,
+    };
 
     let mut entries = Vec::new();
     for text in &pins.cids {

@@ -18,7 +18,7 @@ use crate::{
     work::{TaskContext, TaskHandler, TaskResult, WorkError},
 };
 
-const HOUR_MS: i64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Reports each attempt, and completes it when the test says so.
@@ -60,7 +60,7 @@ async fn gated_job(folder: &tempfile::TempDir) -> (Node, Job, Attempts) {
 
 /// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of
 /// `hours_ahead`; a further task completes. Returns the output and the tasks that ran.
-async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
+async fn run_with_jumps(hours_ahead: &[u64]) -> (JobOutput, Vec<TaskId>) {
     let folder = tempfile::tempdir().unwrap();
     let progress = watch::Sender::default();
     let (node, job, mut attempts) = gated_job(&folder).await;
@@ -72,7 +72,7 @@ async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
         while let Some((task, open)) = attempts.recv().await {
             match hours_ahead.get(ran.len()) {
                 Some(hours) => {
-                    cluster.set_clock_wrong(hours * HOUR_MS);
+                    cluster.set_time_skipped(hours * HOUR_MS);
                     gates.push(open);
                 }
                 None => open.send(()).unwrap(),
@@ -376,7 +376,7 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
     .await;
 
     let author = cluster.task(task).await.unwrap().spec.author;
-    cluster.set_clock_wrong(HOUR_MS / 10);
+    cluster.set_time_skipped(HOUR_MS / 10);
     poll("it is pruned", async || {
         // A leader proposes this by itself only when it has very many records.
         let prune = Request::once(Command::Prune {

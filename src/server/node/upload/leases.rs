@@ -74,7 +74,8 @@ impl<'a> Leases<'a> {
 
     /// Leases roots. This node holds what it stores of them until they are copied.
     pub async fn take(&self, roots: &[Cid]) -> Result<()> {
-        let entries = roots.iter().map(|root| self.entry(*root)).collect();
+        let expires_ms = self.cluster.expiry_in(LEASE_TTL).await?;
+        let entries = Vec::from_iter(roots.iter().map(|root| self.entry(*root, expires_ms)));
         Ok(Box::pin(self.cluster.put_entries(entries, self.pool)).await?)
     }
 
@@ -87,7 +88,8 @@ impl<'a> Leases<'a> {
                 "the pins of this upload were removed",
             ));
         }
-        Box::pin(self.cluster.hold_spread(self.entry(node), self.pool, parts)).await?;
+        let entry = self.entry(node, self.cluster.expiry_in(LEASE_TTL).await?);
+        Box::pin(self.cluster.hold_spread(entry, self.pool, parts)).await?;
 
         // If a holder has cut the node first, its parts are copied from these.
         let logged = Box::pin(self.cluster.locate(node)).await?.parts;
@@ -145,9 +147,9 @@ impl<'a> Leases<'a> {
         Ok(Box::pin(self.cluster.verdicts(roots.to_vec())).await?.each)
     }
 
-    fn entry(&self, root: Cid) -> Entry {
+    fn entry(&self, root: Cid, expires_ms: u64) -> Entry {
         Entry {
-            expires_ms: Some(self.cluster.time_in(LEASE_TTL)),
+            expires_ms: Some(expires_ms),
             ..Entry::new(&self.owner, root)
         }
     }

@@ -76,6 +76,7 @@ impl Leader {
     /// retry.
     fn due(&self) -> Result<Vec<(Arc<Entry>, u64)>, Error> {
         let now_ms = self.log.now_ms();
+        let confirmed_ms = self.log.confirmed_ms();
         let has_archive = self.log.has_archive()?;
 
         let due = |entry: &Arc<Entry>| {
@@ -84,7 +85,7 @@ impl Leader {
                 || has_archive && is_ready_for_archive(&record, now_ms);
             // The coordinator of a cancelled job still saves a checkpoint.
             let is_idle = record.status.state.has_ended() && entry.coordinating.try_lock().is_ok();
-            (record.is_removed_or_expired(now_ms) || is_idle && has_work)
+            (record.is_removed_or_expired(confirmed_ms) || is_idle && has_work)
                 .then(|| (entry.clone(), record.round_ms))
         };
         Ok(self.entries.lock().values().filter_map(due).collect())
@@ -94,7 +95,7 @@ impl Leader {
     async fn reconcile(&self, entry: &Arc<Entry>, tasks: Vec<TaskId>) -> Result<(), Error> {
         let record = entry.record.borrow().clone();
         let now_ms = self.log.now_ms();
-        if record.is_removed_or_expired(now_ms) {
+        if record.is_removed_or_expired(self.log.confirmed_ms()) {
             return self.delete(entry).await;
         }
 

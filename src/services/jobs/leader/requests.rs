@@ -151,7 +151,7 @@ impl Leader {
                 !entry
                     .record
                     .borrow()
-                    .is_removed_or_expired(self.log.now_ms())
+                    .is_removed_or_expired(self.log.confirmed_ms())
             })
             .ok_or_else(|| unknown(id))
     }
@@ -239,7 +239,7 @@ impl Leader {
             if !existing
                 .record
                 .borrow()
-                .is_removed_or_expired(self.log.now_ms())
+                .is_removed_or_expired(self.log.confirmed_ms())
             {
                 return Ok(existing.clone());
             }
@@ -431,7 +431,7 @@ impl Leader {
         if entry
             .record
             .borrow()
-            .is_removed_or_expired(self.log.now_ms())
+            .is_removed_or_expired(self.log.confirmed_ms())
         {
             return Err(unknown(&id));
         }
