@@ -65,8 +65,9 @@ impl Clock {
 
     /// The masters' clocks, checked for a jump, with the moment of that check.
     pub(crate) fn observed(&self) -> (MutexGuard<'_, Clocks>, LocalTime) {
-        let clocks = self.clocks();
+        let mut clocks = self.clocks();
         let now = self.now();
+        clocks.observe(now);
         (clocks, now)
     }
 

@@ -274,7 +274,7 @@ impl PinTracker {
 
     /// The command that removes expired entries, if there are any.
     pub(super) fn expiry(&self) -> Result<Option<Command>, StateError> {
-        let now_ms = self.raft.now_ms();
+        let now_ms = self.link.clock.confirmed_ms();
         let expired = self.raft.state().catalog().expired(now_ms, 1)?;
         Ok(expired
             .first()

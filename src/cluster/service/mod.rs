@@ -194,7 +194,7 @@ pub(crate) fn start(
         let masters = file.masters.iter().map(|m| m.peer);
         let others = masters.filter(|peer| *peer != me);
         let is_master = file.role == Role::Master;
-        let saved = None;
+        let saved = saved_time::load(parts.repo.dir()).filter(|_| is_master);
         parts.clock.begin(is_master, others, saved);
 
         let mut clock_requests = None;
