@@ -167,19 +167,19 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_is_hours_ahead_still_accepts_tasks() {
+async fn a_cluster_whose_time_is_hours_ahead_still_accepts_tasks() {
     let master = start_with_skew(5 * HOUR, new_dir()).await;
     master.cluster.init().await.unwrap();
     let worker = Node::joined(&master, Role::Worker).await;
 
-    // The operator corrects the clock; the log's time cannot go back.
+    // The operator corrects the clock; the cluster keeps its time for now.
     master.cluster.inner.parts.clock.wall().set_wrong(0);
     let warned = |node: &Node| {
         node.cluster
             .warnings()
             .unwrap()
             .iter()
-            .any(|w| w.contains("the log's time is"))
+            .any(|w| w.contains("clock is 5 h 0 min behind the cluster's"))
     };
     assert!(warned(&master));
 

@@ -3,6 +3,7 @@
 mod backup;
 mod buckets;
 mod catalog;
+mod clocks;
 mod copies;
 mod groups;
 mod holds;
