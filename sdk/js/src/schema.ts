@@ -38,8 +38,8 @@ export interface components {
        * The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`,
        *     `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
        *     `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
-       *     `name-duplicated`, `members-stranded`, `privacy-gap`, `deletions-paused`, `clock-jumped`
-       *     or `no-leader`
+       *     `name-duplicated`, `members-stranded`, `privacy-gap`, `deletions-paused`, `clock-jumped`,
+       *     `pins-in-one-zone` or `no-leader`
        */
       name: string
       /** Peer ID of the affected member; null if the alert concerns the whole cluster */
@@ -830,7 +830,7 @@ export interface components {
       /** The held root that contains the CID; null if the CID itself is held */
       inside: string | null
       /**
-       * Descriptions of that risk, and the members that did not report their buckets
+       * Risks such as a shared bucket or zone, and the members that did not report their buckets
        * @default []
        */
       notes: string[]
@@ -2337,7 +2337,7 @@ export interface components {
       /** The pin's minimum number of copies */
       min: number
       /**
-       * Descriptions of that risk, and the members that did not report their buckets
+       * Risks such as a shared bucket or zone, and the members that did not report their buckets
        * @default []
        */
       notes: string[]

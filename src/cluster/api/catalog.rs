@@ -196,6 +196,7 @@ impl Cluster {
                     entries: Default::default(),
                     has_tiers: false,
                     parts: None,
+                    only_zone: None,
                 }))
             }
             Err(error) => Err(error),

@@ -10,7 +10,8 @@ use crate::cluster::model::{
     Member, MemberState,
     alerts::{
         Alert, Alerts, UnreachedMasters, clock_jumped, deletions_paused, draining, duplicate_name,
-        duplicated, failed_copies, few_holders, low_disk, outdated, problems, under_replicated,
+        duplicated, failed_copies, few_holders, in_one_zone, low_disk, outdated, problems,
+        under_replicated,
     },
     view::{MemberStatus, ShownState},
 };
@@ -209,6 +210,9 @@ impl Monitor {
                 census.first_unavailable,
                 eligible < copies.target,
             ));
+        }
+        if let Some((pin, zone)) = &census.first_in_one_zone {
+            alerts.push(in_one_zone(census.in_one_zone, *pin, zone));
         }
         alerts.extend(
             census

@@ -119,4 +119,26 @@ pub struct PinDetails {
     /// The pin's parts; `None` if it is stored whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parts: Option<PartsSummary>,
+    /// The zone that has all copies of a whole pin, in a cluster of several zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_zone: Option<String>,
+}
+
+impl PinDetails {
+    /// If the loss of a zone would lose content, says so, as the predicate of a sentence.
+    pub fn zone_risk(&self) -> Option<String> {
+        let (zone, reason) = match &self.parts {
+            Some(parts) => {
+                let (zone, count) = parts.in_one_zone.iter().max_by_key(|(_, count)| **count)?;
+                (
+                    zone,
+                    format!("all copies of {count} of {} parts", parts.total),
+                )
+            }
+            None => (self.only_zone.as_ref()?, "all its copies".to_owned()),
+        };
+        Some(format!(
+            "would not survive the loss of zone {zone}, which has {reason}"
+        ))
+    }
 }

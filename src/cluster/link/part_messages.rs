@@ -113,6 +113,9 @@ pub struct PartsSummary {
     pub lacking: u64,
     /// A sample of the under-replicated parts, fewest copies first.
     pub at_risk: Vec<PartAtRisk>,
+    /// By zone: the parts that have several copies, all in that zone.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub in_one_zone: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

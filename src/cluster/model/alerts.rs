@@ -34,7 +34,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 20] = [
+pub(in crate::cluster) const ALL: [&str; 21] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -55,6 +55,7 @@ pub(in crate::cluster) const ALL: [&str; 20] = [
     "privacy-gap",
     "deletions-paused",
     "clock-jumped",
+    "pins-in-one-zone",
 ];
 /// The names of the alerts that only the leader can detect; [`problems`] finds the others.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
@@ -328,6 +329,17 @@ pub(in crate::cluster) fn under_replicated(
         ));
     }
     Some(alert("pins-under-replicated", None, message))
+}
+
+/// The alert for `pins` that would not survive the loss of a zone, as `example` that of `zone`.
+pub(in crate::cluster) fn in_one_zone(pins: u64, example: Cid, zone: &str) -> Alert {
+    let message = format!(
+        "{} would not survive the loss of a zone, for example of zone {zone}: add a worker or \
+         free up space in another zone, and the copies move there; see \
+         `ipfs-kit cluster pin status {example}`",
+        plural(pins, "pin")
+    );
+    alert("pins-in-one-zone", None, message)
 }
 
 /// The alert for a cluster whose members cannot free space.

@@ -1,5 +1,5 @@
-//! Counts and lists the pins that lack copies, on the leader. Only groups with too few complete
-//! holders are read.
+//! Counts and lists the pins that lack copies, on the leader. Only groups whose complete
+//! holders are too few, or all in one zone, are read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     PinTracker,
-    status::{groups_for, of_copied, only_pins, page, statuses, under_replicated_groups},
+    status::{groups_for, of_copied, only_pins, page, statuses, weak_groups},
 };
 use crate::base::{Cid, NodeId, PeerId, time};
 use crate::cluster::link::pin_messages::{CopiesResponse, PAGE, PinState, PinStatus};
@@ -33,6 +33,10 @@ pub struct Census {
     /// Under-replicated pins without a copy on a reachable member.
     pub unavailable: u64,
     pub first_unavailable: Option<Cid>,
+    /// Pins of which some content has all its copies in one zone.
+    pub in_one_zone: u64,
+    /// One of them, with that zone.
+    pub first_in_one_zone: Option<(Cid, String)>,
     /// By member: how many pins below their target it has failed to copy, and one reason.
     pub failed: BTreeMap<PeerId, (usize, String)>,
 }
@@ -49,7 +53,8 @@ impl Census {
 
 async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
     let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
-    let groups = under_replicated_groups(tracker, None)?;
+    let zones = tracker.zone_names();
+    let groups = weak_groups(tracker, None, &zones)?;
     // A record may be dated far ahead if the log's time was set back.
     let now_ms = tracker.raft.now_ms();
     let new_ms = now_ms.saturating_sub(GRACE_PERIOD.as_millis() as u64)..now_ms + MAX_LOG_AHEAD_MS;
@@ -63,6 +68,15 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
         .has_spreads()
         .map_err(storage)?;
     let mut with_short_parts = BTreeSet::new();
+    let mut in_one_zone = BTreeMap::new();
+    let pins_with = |root: Cid| {
+        if has_spreads {
+            let catalog = tracker.raft.state().catalog();
+            catalog.pins_with(&root).map_err(storage)
+        } else {
+            Ok(BTreeSet::from([root]))
+        }
+    };
 
     loop {
         let (mut rows, next) = page(tracker, &groups, after)?;
@@ -70,21 +84,19 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
             !new_ms.contains(&pin.time_ms) && (pin.task.is_none() || copies_results)
         });
         for (pin, status) in of_copied(tracker, rows).await? {
+            if pin.task.is_none()
+                && let Some(zone) = zones.only_zone_of(&status)
+            {
+                for root in pins_with(pin.cid)? {
+                    in_one_zone.insert(root, zone);
+                }
+            }
             if !PinState::UnderReplicated.matches(&status) {
                 continue;
             }
 
             if pin.task.is_none() {
-                let mut pins = if has_spreads {
-                    tracker
-                        .raft
-                        .state()
-                        .catalog()
-                        .pins_with(&pin.cid)
-                        .map_err(storage)?
-                } else {
-                    BTreeSet::from([pin.cid])
-                };
+                let mut pins = pins_with(pin.cid)?;
                 if pins.remove(&pin.cid) {
                     census.add(&status);
                 }
@@ -106,6 +118,11 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
         }
         tokio::task::yield_now().await;
     }
+
+    census.in_one_zone = in_one_zone.len() as u64;
+    census.first_in_one_zone = in_one_zone
+        .pop_first()
+        .map(|(pin, zone)| (pin, zone.to_owned()));
 
     // A spread pin counts once, however many of its parts lack copies.
     for root in with_short_parts {

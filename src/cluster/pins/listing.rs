@@ -231,7 +231,13 @@ pub(super) async fn details(
         );
     }
 
+    let only_zone = tracker
+        .zone_names()
+        .only_zone_of(&status)
+        .filter(|_| parts.is_none())
+        .map(str::to_owned);
     Ok(Some(PinDetails {
+        only_zone,
         status,
         zones,
         addrs,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::base::{CollectMap, NodeId};
-use crate::cluster::link::catalog_messages::Site;
+use crate::cluster::link::{catalog_messages::Site, pin_messages::PinStatus};
 use crate::cluster::state::rows::Table;
 
 /// The table of sites, by node id.
@@ -39,6 +39,38 @@ impl Site {
     /// limit follows the free disk space, and copies should not move with every change of that.
     pub fn is_close_to(&self, other: &Site) -> bool {
         self.zone == other.zone && self.capacity.abs_diff(other.capacity) <= self.capacity / 4
+    }
+}
+
+/// The names of the members' zones; empty with fewer than two zones.
+#[derive(Default)]
+pub struct ZoneNames(BTreeMap<NodeId, String>);
+
+impl ZoneNames {
+    pub fn new(sites: &BTreeMap<NodeId, Site>) -> ZoneNames {
+        let mut names = sites.values().filter_map(|site| site.zone.as_ref());
+        let first = names.next();
+        if names.all(|name| Some(name) == first) {
+            return ZoneNames::default();
+        }
+
+        let named = |(node, site): (&NodeId, &Site)| Some((*node, site.zone.clone()?));
+        ZoneNames(sites.iter().filter_map(named).collect_map())
+    }
+
+    /// The zone of all these members, if they are several. A member without a zone may be anywhere.
+    pub fn shared_by(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<&str> {
+        let mut zones = nodes.into_iter().map(|node| self.0.get(&node)).peekable();
+        let first = zones.next()??;
+        zones.peek()?;
+        zones.all(|zone| zone == Some(first)).then_some(first)
+    }
+
+    /// The zone that has all complete copies of a pin which asks for several, and has several.
+    pub fn only_zone_of(&self, status: &PinStatus) -> Option<&str> {
+        let complete = status.replicas.iter().filter(|copy| copy.is_pinned());
+        self.shared_by(complete.map(|copy| copy.node))
+            .filter(|_| status.target > 1)
     }
 }
 
@@ -219,6 +251,26 @@ mod tests {
                 nodes
             );
         }
+    }
+
+    #[test]
+    fn members_share_a_zone_only_if_all_name_it_and_there_is_another() {
+        let shared = |zones: &[Option<&str>], nodes: &[u64]| {
+            let site = |zone: &Option<&str>| Site {
+                zone: zone.map(Into::into),
+                capacity: 1,
+            };
+            let sites = (0..).map(NodeId).zip(zones.iter().map(site)).collect();
+            let nodes = nodes.iter().copied().map(NodeId);
+            ZoneNames::new(&sites).shared_by(nodes).map(str::to_owned)
+        };
+
+        let zones = [Some("a"), Some("a"), None, Some("b")];
+        assert_eq!(shared(&zones, &[0, 1]).as_deref(), Some("a"));
+        for nodes in [&[][..], &[0], &[0, 2], &[2, 0], &[0, 1, 3]] {
+            assert_eq!(shared(&zones, nodes), None, "{nodes:?}");
+        }
+        assert_eq!(shared(&zones[..3], &[0, 1]), None);
     }
 
     #[test]

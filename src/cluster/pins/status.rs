@@ -14,6 +14,7 @@ use super::{
     parts::survey::{parts_in_place_of, survey},
     replicator::SMALL_BACKLOG,
     server::is_away,
+    sites::ZoneNames,
 };
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::{
@@ -431,6 +432,15 @@ pub(super) fn under_replicated_groups(
     tracker: &PinTracker,
     leaving: Option<NodeId>,
 ) -> Result<Vec<Subgroup>, ClusterError> {
+    weak_groups(tracker, leaving, &ZoneNames::default())
+}
+
+/// As [`under_replicated_groups`], with the subgroups whose complete holders share one of `zones`.
+pub(super) fn weak_groups(
+    tracker: &PinTracker,
+    leaving: Option<NodeId>,
+    zones: &ZoneNames,
+) -> Result<Vec<Subgroup>, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
     let members = tracker.raft.state().members().map_err(storage)?.into_iter();
     let present: Vec<NodeId> = members
@@ -440,14 +450,24 @@ pub(super) fn under_replicated_groups(
 
     let complete = tracker.progress.complete(boot_ms());
     let groups = &complete.groups;
-    let is_short = |subgroup: &Subgroup| {
-        let counts =
-            |node: &&NodeId| Some(**node) != leaving && present.binary_search(node).is_ok();
-        leaving.is_none_or(|node| groups.holders(*subgroup).contains(&node))
-            && complete.of(*subgroup).iter().filter(counts).count()
-                < subgroup.group.pool.copies(copies).target
+    let counts = |node: &NodeId| Some(*node) != leaving && present.binary_search(node).is_ok();
+    let is_weak = |subgroup: &Subgroup| {
+        if leaving.is_some_and(|node| !groups.holders(*subgroup).contains(&node)) {
+            return false;
+        }
+
+        let holders = complete.of(*subgroup);
+        let counted = || holders.iter().copied().filter(counts);
+        counted().count() < subgroup.group.pool.copies(copies).target
+            || zones.shared_by(counted()).is_some()
     };
-    Ok(groups.all().filter(is_short).collect())
+    Ok(groups.all().filter(is_weak).collect())
+}
+
+impl PinTracker {
+    pub(super) fn zone_names(&self) -> ZoneNames {
+        ZoneNames::new(&self.progress.sites())
+    }
 }
 
 /// The groups that may have pins in a state; `leaving` as for [`under_replicated_groups`].

@@ -277,9 +277,7 @@ impl Registry {
                 let may_substitute =
                     matches!(authority, Authority::Leader(_)) && !candidate.is_in_parts;
                 let status = Box::pin(wait_for_copies(cluster, &lease, may_substitute)).await?;
-                let is_lacking = status.complete() < status.target as usize;
-                is_lacking
-                    .then(|| format!("has only {} of {} copies", status.complete(), status.target))
+                Box::pin(shortfall(cluster, &status)).await
             } else {
                 Some("may have no copies yet, so keep this node running".to_owned())
             };
@@ -418,6 +416,17 @@ async fn wait_for_copies(
         });
     }
     Ok(status)
+}
+
+/// Says how a version's copies are less safe than they should be.
+async fn shortfall(cluster: &Cluster, status: &PinStatus) -> Option<String> {
+    let complete = status.complete();
+    if complete < status.target as usize {
+        return Some(format!("has only {complete} of {} copies", status.target));
+    }
+
+    // The push has succeeded even if the leader does not answer; its alert then names the pin.
+    cluster.pin_details(status.cid).await.ok()??.zone_risk()
 }
 
 async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {

@@ -18,6 +18,7 @@ mod spread;
 mod streaming;
 mod uncopied;
 mod unfinished;
+mod zones;
 
 use std::{io::Write, path::Path};
 

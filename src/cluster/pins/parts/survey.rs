@@ -88,11 +88,15 @@ pub async fn survey(
     let mut summary = PartsSummary::default();
     let mut members = HashSet::new();
     let mut weakest: Option<PinStatus> = None;
+    let zones = tracker.zone_names();
 
     while let Some(part) = walk.next().await? {
         let holders = part.holders();
         members.extend(holders.iter().copied());
         summary.total += 1;
+        if let Some(zone) = zones.only_zone_of(&part) {
+            *summary.in_one_zone.entry(zone.to_owned()).or_default() += 1;
+        }
 
         if holders.len() < status.target as usize {
             summary.lacking += 1;

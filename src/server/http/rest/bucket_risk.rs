@@ -17,7 +17,7 @@ pub struct BucketRisk {
     /// The buckets on which every complete copy depends
     #[serde(default)]
     pub shared_buckets: Vec<String>,
-    /// Descriptions of that risk, and the members that did not report their buckets
+    /// Risks such as a shared bucket or zone, and the members that did not report their buckets
     #[serde(default)]
     pub notes: Vec<String>,
 }

@@ -174,6 +174,7 @@ impl From<PinStatus> for ReplicasReply {
 
 impl ReplicasReply {
     pub(super) fn detailed(details: PinDetails) -> Self {
+        let zone_note = details.zone_risk().map(|risk| format!("the pin {risk}"));
         let mut reply = ReplicasReply {
             entries: details.entries.into_iter().map(Into::into).collect(),
             parts: details.parts.as_ref().map(PartsReply::without_paths),
@@ -182,6 +183,7 @@ impl ReplicasReply {
         for (copy, zone) in reply.copies.iter_mut().zip(details.zones) {
             copy.zone = zone;
         }
+        reply.risk.notes.extend(zone_note);
         reply
     }
 }
@@ -404,7 +406,9 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
             reply.parts = Some(Box::pin(PartsReply::with_paths(node.content(), cid, &parts)).await);
         }
         if has_tiers {
-            reply.risk = bucket_risk::of_copies(cluster, cid, &mut reply.copies).await;
+            let risk = bucket_risk::of_copies(cluster, cid, &mut reply.copies).await;
+            reply.risk.shared_buckets = risk.shared_buckets;
+            reply.risk.notes.extend(risk.notes);
         }
         return Ok(axum::Json(reply));
     };
