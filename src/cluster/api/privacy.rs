@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use futures::future::BoxFuture;
+
 use crate::base::PeerId;
 use crate::cluster::local::{Dependencies, member_file, privacy_marks};
 use crate::cluster::{Cluster, ClusterError, ClusterId};
@@ -68,6 +70,17 @@ impl Cluster {
     pub fn awaits_roster(&self) -> bool {
         self.services()
             .is_ok_and(|services| services.roster.is_waiting())
+    }
+
+    /// Whether the links that `peer` has signed count: it is a member, whether or not it runs.
+    #[doc(hidden)]
+    pub fn accepts_links_of(&self, peer: PeerId) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        Box::pin(async move {
+            match self.services() {
+                Ok(services) => services.roster.is_author(peer).await,
+                Err(_) => Ok(false),
+            }
+        })
     }
 
     /// The connected members of earlier releases, which serve content to any peer.

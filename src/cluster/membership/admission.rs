@@ -105,6 +105,7 @@ pub(crate) async fn join(
             };
             let node = admit(link, member, proof.id).await?;
             readmission::withdraw(link, master.raft.state(), peer).await?;
+            super::contacts::forget(link, master.raft.state(), peer).await?;
             Some(node)
         }
     };

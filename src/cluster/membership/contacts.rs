@@ -1,4 +1,5 @@
-//! Records which leechers hold certificates, so that operators can list them.
+//! Records which leechers hold certificates, so that operators can list them, and their links
+//! work while they are off.
 //!
 //! Leechers join without a leader, so each master records those that it has seen in the background.
 //! A row is written again only on another day or for a new certificate, which keeps heartbeats out
@@ -11,6 +12,7 @@ use crate::base::{PeerId, Role, id_text};
 use crate::cluster::link::{LOG_TIMEOUT, Link, REQUEST_TIMEOUT};
 use crate::cluster::local::seen_leechers::MAX_LEECHERS;
 use crate::cluster::model::{ClusterError, storage};
+use crate::cluster::raft::State;
 use crate::cluster::state::{
     Command, ROWS_LEVEL,
     admission::{LeecherContact, LeecherContacts, RemovedLeechers},
@@ -22,6 +24,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write, so that leechers which arrive together share a log entry.
 const PAUSE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ROWS_PER_ENTRY: usize = 100;
 
 /// A leecher that has not been removed.
@@ -39,6 +42,7 @@ fn recent(link: &Link) -> Vec<(PeerId, LeecherContact)> {
     link.leechers
         .current(seen_ms, |peer| link.net.peers().is_connected(peer))
         .into_iter()
+        .filter(|(peer, _)| !link.is_member(peer))
         .map(|(peer, expires_ms)| {
             (
                 peer,
@@ -107,6 +111,36 @@ async fn record(link: &Link) -> Result<bool, ClusterError> {
     link.propose_one(Command::Write { writes, now_ms }, LOG_TIMEOUT)
         .await?;
     Ok(false)
+}
+
+/// Deletes the row of a leecher that has become a worker or master. It would outlast that member's
+/// removal.
+pub(super) async fn forget(link: &Link, state: &State, peer: PeerId) -> Result<(), ClusterError> {
+    let key = peer.to_string();
+    if state
+        .row::<LeecherContacts>(&key)
+        .map_err(storage)?
+        .is_none()
+    {
+        return Ok(());
+    }
+
+    let command = Command::Write {
+        writes: vec![LeecherContacts::write(&key, None)],
+        now_ms: link.clock.confirmed_ms(),
+    };
+    link.propose_one(command, LOG_TIMEOUT).await.map(drop)
+}
+
+/// Asks the leader whether `peer` is a leecher that has not been removed, although it may be off.
+pub(crate) async fn is_recorded(link: &Link, peer: PeerId) -> Result<bool, ClusterError> {
+    let key = peer.to_string();
+    let Some(contact) = link.row::<LeecherContacts>(&key, LOOKUP_TIMEOUT).await? else {
+        return Ok(false);
+    };
+
+    let removal = link.row::<RemovedLeechers>(&key, LOOKUP_TIMEOUT).await?;
+    Ok(removal.is_none() && link.clock.now_ms() < contact.author_until_ms())
 }
 
 /// The current leechers, and whether the table is full, so that some may be missing.

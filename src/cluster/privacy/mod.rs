@@ -12,12 +12,14 @@ pub mod server;
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use self::roster::{Roster, Step};
 use super::{
     link::{Link, RpcRequest, member_messages::MembersRequest},
     local::{boot_ms, privacy_marks},
+    membership::contacts,
+    model::ClusterError,
     settings::privacy::{PRIVATE, Policy},
 };
 use crate::base::PeerId;
@@ -35,6 +37,10 @@ const DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 /// again.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_FRAME_BYTES: usize = 4 << 20;
+/// How many authors of links are looked up at once, and how long another waits. Any client of a
+/// gateway can cause a lookup on the leader.
+const MAX_LOOKUPS: usize = 4;
+const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A roster with the time of its last confirmation, in milliseconds since boot.
 #[derive(Clone)]
@@ -51,6 +57,7 @@ pub struct RosterFeed {
     latest: watch::Sender<Option<Confirmed>>,
     /// Set once a master has sent a roster, or has turned out to be of a release without one.
     is_answered: watch::Sender<bool>,
+    lookups: Semaphore,
 }
 
 impl RosterFeed {
@@ -69,6 +76,7 @@ impl RosterFeed {
             link,
             latest: Default::default(),
             is_answered: Default::default(),
+            lookups: Semaphore::new(MAX_LOOKUPS),
         }
     }
 
@@ -141,6 +149,32 @@ impl RosterFeed {
             answers.wait_for(|is_answered| *is_answered),
         )
         .await;
+    }
+
+    /// Whether `peer` is a member of this private cluster. Unlike the roster, this includes the
+    /// leechers that are off.
+    pub async fn is_author(&self, peer: PeerId) -> Result<bool, ClusterError> {
+        let is_admitted = || self.link.net.filter().admitted().peers.contains(&peer);
+        if is_admitted() {
+            return Ok(true);
+        }
+
+        self.until_listed().await;
+        let Some(roster) = self.roster() else {
+            let reason = "no leader has named the members yet".into();
+            return Err(ClusterError::NoLeader { reason });
+        };
+        // A node that is private alone trusts none of its cluster's members.
+        if is_admitted() || roster.policy.private.is_none() {
+            return Ok(is_admitted());
+        }
+
+        let _permit = tokio::time::timeout(LOOKUP_QUEUE_TIMEOUT, self.lookups.acquire())
+            .await
+            .map_err(|_| ClusterError::Busy {
+                what: "too many links are being checked",
+            })?;
+        contacts::is_recorded(&self.link, peer).await
     }
 
     fn seen_leechers(&self) -> Vec<(PeerId, u64)> {

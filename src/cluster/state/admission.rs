@@ -58,7 +58,18 @@ pub struct LeecherContact {
     pub expires_ms: u64,
 }
 
-/// The leechers with a certificate, by peer id. The table is for operators, and admits no one.
+impl LeecherContact {
+    /// Until when the leecher counts as the author of links, although it is off: as long as a
+    /// certificate from its last contact would last. `seen_ms` may be a day older than that contact.
+    pub fn author_until_ms(&self) -> u64 {
+        const DAY_MS: u64 = 24 * 3_600_000;
+        let renewed_ms = self.seen_ms.saturating_add(DAY_MS + CERTIFICATE_MS);
+        renewed_ms.max(self.expires_ms)
+    }
+}
+
+/// The leechers with a certificate, by peer id. The table is for operators and for checking the
+/// authors of links, and admits no peer.
 pub struct LeecherContacts;
 
 impl Table for LeecherContacts {
@@ -66,7 +77,7 @@ impl Table for LeecherContacts {
     type Row = LeecherContact;
 
     fn expires_ms(contact: &LeecherContact) -> Option<u64> {
-        Some(contact.expires_ms)
+        Some(contact.author_until_ms())
     }
 }
 

@@ -35,7 +35,7 @@ impl Gateway {
         let takes_links =
             matches!(route, Route::Other) || (is_private && matches!(route, Route::Unlisted(_)));
         if takes_links && let Some(link) = url.path.strip_prefix(share::PREFIX) {
-            return self.route_link(link);
+            return self.route_link(link).await;
         }
 
         if !is_private || (matches!(route, Route::Other) && url.path == "/") {
@@ -60,12 +60,15 @@ impl Gateway {
     }
 
     /// Verifies the signed link at the start of `path`, and routes to the content that it grants.
-    fn route_link(&self, path: &str) -> Result<Route> {
+    async fn route_link(&self, path: &str) -> Result<Route> {
         let (link, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
-        let root = self
-            .node
-            .verify_link(link)
-            .map_err(|error| GatewayError::Refused(StatusCode::FORBIDDEN, error.to_string()))?;
+        let root = self.node.verify_link(link).await.map_err(|error| {
+            let status = match error {
+                share::LinkError::Unchecked => StatusCode::SERVICE_UNAVAILABLE,
+                _ => StatusCode::FORBIDDEN,
+            };
+            GatewayError::Refused(status, error.to_string())
+        })?;
 
         let content = ContentPath::new(Root::Cid(root), &root.to_string(), rest)?;
         Ok(Route::Content(

@@ -1,6 +1,8 @@
 //! Signed links, with which anyone reads one DAG at the gateways of a private cluster until the
 //! link expires.
 
+use std::time::Duration;
+
 use data_encoding::BASE64URL_NOPAD;
 use libp2p::identity::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -32,6 +34,8 @@ pub(crate) enum LinkError {
     Expired,
     #[error("this link was made by a node that is not known here as a member of the cluster")]
     UnknownSigner,
+    #[error("this link cannot be checked at the moment; try again later")]
+    Unchecked,
 }
 
 fn signed_bytes(root: &Cid, expires_ms: u64) -> Vec<u8> {
@@ -65,7 +69,7 @@ impl Node {
     }
 
     /// The root of a link, given as the text after [`PREFIX`].
-    pub(crate) fn verify_link(&self, text: &str) -> Result<Cid, LinkError> {
+    pub(crate) async fn verify_link(&self, text: &str) -> Result<Cid, LinkError> {
         let bytes = BASE64URL_NOPAD
             .decode(text.as_bytes())
             .map_err(|_| LinkError::Invalid)?;
@@ -73,19 +77,35 @@ impl Node {
             cbor::from_slice(&bytes, MAX_LINK_BYTES).map_err(|_| LinkError::Invalid)?;
         let key = PublicKey::try_decode_protobuf(&key).map_err(|_| LinkError::Invalid)?;
 
-        let signer = key.to_peer_id();
-        let is_member = self
-            .online()
-            .is_ok_and(|online| online.net.filter().admitted().peers.contains(&signer));
-        if signer != self.peer_id() && !is_member {
-            return Err(LinkError::UnknownSigner);
-        }
         if !key.verify(&signed_bytes(&root, expires_ms), &signature) {
             return Err(LinkError::Invalid);
         }
-        if time::unix_ms() >= expires_ms {
+        if self.link_time_ms() >= expires_ms {
             return Err(LinkError::Expired);
         }
-        Ok(root)
+
+        // This comes last, because it may ask the leader.
+        let signer = key.to_peer_id();
+        if signer == self.peer_id() {
+            return Ok(root);
+        }
+        let online = self.online().map_err(|_| LinkError::UnknownSigner)?;
+        match online.cluster.accepts_links_of(signer).await {
+            Ok(true) => Ok(root),
+            Ok(false) => Err(LinkError::UnknownSigner),
+            Err(error) => {
+                debug!(%error, "failed to look up the author of a link");
+                Err(LinkError::Unchecked)
+            }
+        }
+    }
+
+    /// The time by which links expire: the cluster's, because one member makes a link and another
+    /// checks it.
+    pub(crate) fn link_time_ms(&self) -> u64 {
+        match self.online() {
+            Ok(online) => online.cluster.time_in(Duration::ZERO),
+            Err(_) => time::unix_ms(),
+        }
     }
 }

@@ -50,7 +50,12 @@ impl Gateway {
             "discovery: {{mdns: false}}\ngateway: {{address: '127.0.0.1:0', {settings}}}\n"
         );
         fs::write(&config, text).unwrap();
+        Gateway::start_in(folder, start)
+    }
 
+    /// Starts the daemon of a folder that has its settings.
+    fn start_in(folder: tempfile::TempDir, start: Start) -> Gateway {
+        let config = folder.path().join("config.yaml");
         let start = Start {
             extra: vec!["--config", config.to_str().unwrap()],
             ..start

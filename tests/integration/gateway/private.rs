@@ -1,7 +1,7 @@
 //! The gateway of a private node: tokens and signed links.
 
 use super::{Gateway, MISSING, subdomain};
-use crate::common::{Daemon, JSON, Start, eventually, http, text_at, until};
+use crate::common::{Daemon, JSON, Start, eventually, http, http_json, text_at, until};
 
 fn private(settings: &str) -> (Gateway, String) {
     let gateway = Gateway::start(settings);
@@ -116,6 +116,65 @@ fn a_members_links_end_with_its_membership() {
     assert_eq!(gateway.get(&link, &[]).body, b"secret");
 
     member.ok(&["cluster", "leave"]);
+    until("the link is refused", || {
+        gateway.get(&link, &[]).status == 403
+    });
+}
+
+/// Makes a link on a new leecher, and waits until the log has that leecher.
+fn link_of_leecher(gateway: &Gateway, name: &str, root: &str) -> (Daemon, String) {
+    let repo = gateway.folder.path().join(name);
+    let leecher = gateway.daemon.admit(&repo, "leecher", Start::default());
+    let link = share(&leecher, &format!("{root}/secret.txt"), "7d");
+
+    // A leecher lists only the leechers that are in the log.
+    until("the leecher is recorded", || {
+        let listed = http_json(&leecher, "GET /api/v2/cluster/leechers", "");
+        let mut all = listed["leechers"].as_array().unwrap().iter();
+        all.any(|it| it["id"] == leecher.peer && it["expires_ms"].is_u64())
+    });
+    (leecher, link)
+}
+
+/// Restarts the gateway's daemon, which then remembers no leecher.
+fn restart(gateway: Gateway) -> Gateway {
+    let Gateway { daemon, folder, .. } = gateway;
+    daemon.stop();
+    Gateway::start_in(folder, Start::default())
+}
+
+#[test]
+fn a_leechers_link_works_while_it_is_off_until_it_is_removed() {
+    let (gateway, root) = private("");
+    let (leecher, link) = link_of_leecher(&gateway, "laptop", &root);
+    let author = leecher.peer.clone();
+    leecher.stop();
+
+    let gateway = restart(gateway);
+    let answer = eventually("the link is checked", || {
+        Some(gateway.get(&link, &[])).filter(|got| got.status != 503)
+    });
+    assert_eq!((answer.status, &answer.body[..]), (200, &b"secret"[..]));
+
+    gateway.run(&["cluster", "remove", &author, "--force"]);
+    assert_eq!(gateway.get(&link, &[]).status, 403);
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn a_link_ends_when_its_author_is_removed_as_a_worker() {
+    let (gateway, root) = private("");
+    let (leecher, link) = link_of_leecher(&gateway, "laptop", &root);
+    let author = leecher.peer.clone();
+
+    // Without its file, the leecher joins anew, and the masters learn of no removal.
+    let repo = leecher.stop();
+    std::fs::remove_file(repo.join("cluster/member.cbor")).unwrap();
+    let worker = gateway.daemon.admit(&repo, "worker", Start::default());
+    assert_eq!(gateway.get(&link, &[]).body, b"secret");
+
+    worker.stop();
+    gateway.run(&["cluster", "remove", &author, "--force"]);
     until("the link is refused", || {
         gateway.get(&link, &[]).status == 403
     });

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Json, session::gateway_url};
 use crate::{
-    base::{Kind, time},
+    base::Kind,
     dag::DagPath,
     http::{Caller, HttpError, Route, Scope, params::Params, rpc},
     node::Node,
@@ -64,7 +64,7 @@ async fn share(
     Json(request): Json<ShareRequest>,
 ) -> Result<axum::Json<SharedLink>, HttpError> {
     let expires_ms = match (node.is_private(), request.ttl_seconds) {
-        (true, ttl) => Some(expiry(&caller, ttl)?),
+        (true, ttl) => Some(expiry(&caller, node.link_time_ms(), ttl)?),
         (false, None) => None,
         (false, Some(_)) => {
             let message = "this node's content is public, so a link cannot expire; omit the \
@@ -101,7 +101,7 @@ async fn share(
 
 /// The expiry of a new link, in Unix milliseconds. A link outlasts the revocation of the caller's
 /// token, but not its expiry.
-fn expiry(caller: &Caller, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
+fn expiry(caller: &Caller, now_ms: u64, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
     let may_write = caller.has(Scope::Write);
     let seconds = match ttl {
         Some(ttl) => ttl.get(),
@@ -123,5 +123,5 @@ fn expiry(caller: &Caller, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
         .grant()
         .and_then(|grant| grant.expires_ms)
         .unwrap_or(u64::MAX);
-    Ok(token_expiry.min(time::unix_ms() + seconds * 1000))
+    Ok(token_expiry.min(now_ms + seconds * 1000))
 }
