@@ -24,6 +24,7 @@ use crate::cluster::settings;
 use crate::cluster::state::{
     Command, HOLDS_LEVEL, ROWS_LEVEL, Reply, Request,
     catalog::{Change, Entry, Owner},
+    registry::Append,
     rows::{Table, Write},
 };
 use crate::cluster::tasks::TaskServer;
@@ -251,6 +252,15 @@ impl JobLeader {
             pool: None,
         };
         self.propose(Command::Catalog(Box::new(change))).await
+    }
+
+    /// As [`Cluster::append_to_registry`], but this never reaches a later leader, which may have
+    /// cancelled the job or pushed its result.
+    pub async fn append_to_registry(&self, append: Append) -> Result<bool, ClusterError> {
+        match self.propose(Command::Registry(Box::new(append))).await {
+            Err(error) if error.kind() == Kind::Conflict => Ok(false),
+            appended => appended.map(|()| true),
+        }
     }
 
     /// Removes holds. Unlike [`Cluster::release_pins`], this never reaches a later leader, which

@@ -6,7 +6,11 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::base::cid::Hash;
 use crate::cluster::link::{RpcRequest, RpcResponse, pipeline};
-use crate::cluster::state::{catalog::Owner, group::Pool};
+use crate::cluster::state::{
+    catalog::Owner,
+    group::Pool,
+    registry::{Append, Position},
+};
 use crate::net::{Inbound, Stream};
 
 /// Starts three masters. The first leads until it hands over, even on a busy machine.
@@ -522,7 +526,7 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_former_leader_adds_no_hold_for_a_job() {
+async fn a_former_leader_adds_no_hold_or_version_for_a_job() {
     let masters = masters().await;
     let [first, second, _] = &masters;
     let owner = Owner::Job("late".into());
@@ -530,13 +534,36 @@ async fn a_former_leader_adds_no_hold_for_a_job() {
         [b"1", b"2"].map(|data| Cid::new_v1(0x55, Hash::Sha2_256.digest(data).unwrap()));
 
     let former = first.cluster.lead_jobs().await.unwrap();
-    former.check_level().await.unwrap();
+    former
+        .require_level(state::HOLDS_LEVEL, "it can push")
+        .await
+        .unwrap();
     former.hold(&owner, early).await.unwrap();
+
+    let append = |id, after| Append {
+        id,
+        after,
+        rows: vec![b"version".to_vec().into()],
+        ..Append::default()
+    };
+    for (id, is_first) in [([1; 16], true), ([2; 16], false)] {
+        let appended = former.append_to_registry(append(id, Position::default()));
+        assert_eq!(appended.await.unwrap(), is_first);
+    }
 
     hand_over(first, second).await;
     let current = second.cluster.lead_jobs().await.unwrap();
     let refusal = former.hold(&owner, late).await.unwrap_err();
     assert!(refusal.kind().is_transient(), "{refusal}");
+
+    let after = Position {
+        number: 1,
+        append: [1; 16],
+    };
+    let next = append([3; 16], after);
+    let refusal = former.append_to_registry(next.clone()).await.unwrap_err();
+    assert!(refusal.kind().is_transient(), "{refusal}");
+    assert!(current.append_to_registry(next).await.unwrap());
 
     let holds = current.holds(&owner).unwrap();
     assert_eq!(Vec::from_iter(holds.iter().map(|hold| hold.cid)), [early]);

@@ -137,7 +137,7 @@ impl Jobs {
 
         let mut outcome = match outcome {
             Ok(mut output) if output.failed.is_empty() => {
-                self.push(&job, last).await.map(|version| {
+                self.push(None, &job, last).await.map(|version| {
                     output.set_pushed(version);
                     output
                 })

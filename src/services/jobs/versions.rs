@@ -6,6 +6,7 @@ use futures::FutureExt;
 use super::{Error, Job, Jobs};
 use crate::{
     base::{Cid, HasKind, Kind},
+    cluster::job_leader::JobLeader,
     registry::{Collection, Draft, RegistryError, Version, check_name},
 };
 
@@ -138,8 +139,13 @@ impl Jobs {
     }
 
     /// Pushes the result if the job has `push`. Idempotent: a new leader that repeats the push
-    /// finds the same version.
-    pub(super) async fn push(&self, job: &Job, result: Cid) -> Result<Option<Version>, Error> {
+    /// finds the same version. A detached job passes its `leader`.
+    pub(super) async fn push(
+        &self,
+        leader: Option<&JobLeader>,
+        job: &Job,
+        result: Cid,
+    ) -> Result<Option<Version>, Error> {
         let Some((collection, draft)) = job.draft()? else {
             return Ok(None);
         };
@@ -152,7 +158,7 @@ impl Jobs {
 
         let pushed = self
             .registry
-            .push(collection, result, &draft, true)
+            .push_fenced(collection, result, &draft, true, leader)
             .boxed()
             .await;
 

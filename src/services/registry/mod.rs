@@ -112,7 +112,7 @@ impl Registry {
                 self.author(),
             )?))
         };
-        let history = Box::pin(self.change(collection, &reference.name, &mut plan)).await?;
+        let history = Box::pin(self.change(collection, &reference.name, None, &mut plan)).await?;
         self.describe(&history, history.select(&tagged)?)
     }
 
@@ -159,7 +159,7 @@ impl Registry {
                 .collect();
             history.remove(&remaining, force, self.author())
         };
-        Box::pin(self.change(collection, &reference.name, &mut plan)).await?;
+        Box::pin(self.change(collection, &reference.name, None, &mut plan)).await?;
         Ok(removed)
     }
 

@@ -18,6 +18,7 @@ use crate::{
     cluster::{
         Cluster, ClusterError,
         catalog::{Change, Entry, EntryId, Owner},
+        job_leader::JobLeader,
         replication::{PinStatus, Pool},
     },
     content::{Content, Purpose},
@@ -50,6 +51,7 @@ struct Candidate<'a> {
     /// Whether the version is a spread pin with its content as a part, which this node need not
     /// fetch.
     is_in_parts: bool,
+    fence: Option<&'a JobLeader>,
 }
 
 impl Registry {
@@ -131,6 +133,18 @@ impl Registry {
         draft: &Draft,
         wait: bool,
     ) -> Result<Version> {
+        self.push_fenced(collection, root, draft, wait, None).await
+    }
+
+    /// As [`Registry::push`]. With a `fence`, the push fails once that leadership has ended.
+    pub(crate) async fn push_fenced(
+        &self,
+        collection: Collection,
+        root: Cid,
+        draft: &Draft,
+        wait: bool,
+        fence: Option<&JobLeader>,
+    ) -> Result<Version> {
         let _content = self.take_upload(root).await?;
 
         let mut record = self.record_of_push(collection, root, draft).await?;
@@ -177,6 +191,7 @@ impl Registry {
             content: root,
             record,
             is_in_parts,
+            fence,
         };
         match cluster {
             None => self.commit_version(&candidate).await,
@@ -335,8 +350,9 @@ impl Registry {
             }
             Ok(rows)
         };
-        let history =
-            Box::pin(self.change(candidate.collection, &candidate.draft.name, &mut plan)).await?;
+        let name = &candidate.draft.name;
+        let changing = self.change(candidate.collection, name, candidate.fence, &mut plan);
+        let history = Box::pin(changing).await?;
 
         let mut version = self.describe(&history, history.select(&selector)?)?;
         if is_upgrading {

@@ -22,6 +22,7 @@ use crate::{
     cluster::{
         Cluster, ClusterError, ClusterId,
         catalog::{Entry, EntryId, Owner, USER},
+        job_leader::JobLeader,
         versions::{Append, Position, RegistryPage},
     },
 };
@@ -64,11 +65,13 @@ impl Registry {
         self.exchange(&writer, scope).await
     }
 
-    /// Commits what `plan` makes of a name's current history; returns the history after that.
+    /// Commits what `plan` makes of a name's current history; returns the history after that. With
+    /// a `fence`, only that leadership commits it.
     pub(super) async fn change(
         &self,
         collection: Collection,
         name: &str,
+        fence: Option<&JobLeader>,
         plan: &mut Plan<'_>,
     ) -> Result<History> {
         let scope = Scope::Name(collection, name);
@@ -85,7 +88,7 @@ impl Registry {
             let mut rows = plan(&history, authority)?;
             let all_rows_fit = truncate_to_entry(&mut rows);
 
-            if !self.commit(&writer, authority, rows).await? {
+            if !self.commit(&writer, authority, fence, rows).await? {
                 pause_after_conflict(&mut conflicts).await?;
             } else if all_rows_fit {
                 break;
@@ -114,6 +117,7 @@ impl Registry {
         &self,
         writer: &Writer,
         authority: Authority<'_>,
+        fence: Option<&JobLeader>,
         rows: Vec<Row>,
     ) -> Result<bool> {
         if rows.is_empty() {
@@ -136,7 +140,7 @@ impl Registry {
         }
 
         let origin = match authority {
-            Authority::Leader(cluster) => return self.append(writer, cluster, rows).await,
+            Authority::Leader(cluster) => return self.append(writer, cluster, fence, rows).await,
             Authority::Lone => Origin::Lone,
             Authority::Upgrading(cluster) => {
                 let ids = rows
@@ -158,7 +162,13 @@ impl Registry {
     }
 
     /// Commits rows and their holds to the cluster. False after a conflict.
-    async fn append(&self, writer: &Writer, cluster: &Cluster, rows: Vec<Row>) -> Result<bool> {
+    async fn append(
+        &self,
+        writer: &Writer,
+        cluster: &Cluster,
+        fence: Option<&JobLeader>,
+        rows: Vec<Row>,
+    ) -> Result<bool> {
         let Some(mut cursor) = self.table.cursor()? else {
             return Ok(false);
         };
@@ -201,7 +211,11 @@ impl Registry {
             });
         }
 
-        if !cluster.append_to_registry(append).await? {
+        let is_appended = match fence {
+            Some(leader) => leader.append_to_registry(append).await?,
+            None => cluster.append_to_registry(append).await?,
+        };
+        if !is_appended {
             return Ok(false);
         }
         writer.put_with_cursor(&stored, Some(cursor)).await?;
@@ -243,7 +257,7 @@ impl Registry {
                             || Box::pin(cluster.pin_status(version.id)).await?.is_some();
                     }
                 }
-                if !self.append(writer, cluster, rows).await? {
+                if !self.append(writer, cluster, None, rows).await? {
                     pause_after_conflict(&mut conflicts).await?;
                 }
             }

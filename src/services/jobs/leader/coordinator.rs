@@ -182,7 +182,7 @@ impl Coordinator<'_> {
         // Each attempt writes to the log, so attempts are far apart.
         let mut retry = Retry::new(retry::BACKGROUND);
         loop {
-            match jobs.push(job, result).await {
+            match jobs.push(Some(&self.leader.log), job, result).await {
                 Err(error) if is_transient(&error) => {
                     *self.entry.waiting.lock() = Some(error.to_string())
                 }
