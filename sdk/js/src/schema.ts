@@ -1489,6 +1489,11 @@ export interface components {
        *     counted
        */
       state: string
+      /**
+       * All bytes of the member's block store; absent if it has not measured them in time, or runs
+       *     an earlier release
+       */
+      store?: components['schemas']['StoreReply'] | null
     }
     /** The result of a query. */
     MetaFound: {
@@ -2691,6 +2696,21 @@ export interface components {
       members: components['schemas']['MemberReply'][]
       /** Raft term */
       term: number
+    }
+    /** The bytes of a block store. Held, user's, spare and overhead add up to the used ones. */
+    StoreReply: {
+      /** Held bytes that only forgotten copies keep, as after `cluster restore` */
+      forgotten_bytes: number
+      /** Blocks below a pin or another hold */
+      held_bytes: number
+      /** Headers of blocks, and removed blocks until their file is compacted */
+      overhead_bytes: number
+      /** The cluster's blocks that nothing holds; the member reclaims them */
+      spare_bytes: number
+      /** Bytes that count toward `storage.max` */
+      used_bytes: number
+      /** Unpinned blocks that users added or fetched from outside; garbage collection removes them */
+      user_bytes: number
     }
     /** Lines of text, as in the reply of `swarm/connect`. */
     Strings: {

@@ -10,7 +10,7 @@ use crate::{
         tasks::task::with_waiting_line,
     },
     cluster::{model::MemberState, view::ShownState},
-    http::Client,
+    http::{Client, rest::usage::MemberUsage},
 };
 
 pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
@@ -54,6 +54,9 @@ fn text(usage: &UsageReply) -> String {
         ));
     }
 
+    lines.push(String::new());
+    lines.extend(store_lines(&usage.members));
+
     if usage.unmeasured > 0 {
         lines.push(format!(
             "\nroots that no member could measure, counted as 0 B: {}",
@@ -61,4 +64,41 @@ fn text(usage: &UsageReply) -> String {
         ));
     }
     lines.join("\n")
+}
+
+/// The table of the members' stores, and a line for each member that has forgotten copies.
+fn store_lines(members: &[MemberUsage]) -> Vec<String> {
+    let row = |cells: [String; 5], name: &str| {
+        let cells = cells.map(|cell| format!("{cell:>10}"));
+        format!("{}  {name}", cells.join("  "))
+    };
+
+    let heads = ["USED", "HELD", "USER'S", "SPARE", "OVERHEAD"];
+    let mut lines = vec![row(heads.map(String::from), "MEMBER")];
+    let mut notes = Vec::new();
+    for member in members {
+        let Some(store) = &member.store else {
+            lines.push(row(heads.map(|_| "unknown".into()), &member.peer));
+            continue;
+        };
+
+        let sizes = [
+            store.used_bytes,
+            store.held_bytes,
+            store.user_bytes,
+            store.spare_bytes,
+            store.overhead_bytes,
+        ];
+        lines.push(row(sizes.map(bytes), &member.peer));
+        if store.forgotten_bytes > 0 {
+            notes.push(format!(
+                "{} holds {} that the masters forgot; pin it again, or run `ipfs-kit cluster gc`",
+                member.peer,
+                bytes(store.forgotten_bytes)
+            ));
+        }
+    }
+
+    lines.extend(notes);
+    lines
 }

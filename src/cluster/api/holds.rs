@@ -10,6 +10,7 @@ use crate::cluster::link::{
     hold_messages::{HoldsRequest, HoldsResponse, WAIT_MS},
     unexpected,
 };
+use crate::cluster::model::store_usage::StoreUsage;
 use crate::cluster::state::{PinId, catalog::EntryId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
@@ -43,6 +44,18 @@ impl Cluster {
         {
             HoldsResponse::Usage { roots, next } => Ok((roots, next)),
             _ => Err(unexpected(self.link()?.peer)),
+        }
+    }
+
+    /// The stores of the members that have measured theirs in time; none if the leader runs an
+    /// earlier release.
+    #[doc(hidden)]
+    pub async fn stores(&self) -> Result<BTreeMap<PeerId, StoreUsage>, ClusterError> {
+        match self.ask_holds(HoldsRequest::Stores, WALK_TIMEOUT).await {
+            Ok(HoldsResponse::Stores(stores)) => Ok(stores),
+            Ok(_) => Err(unexpected(self.link()?.peer)),
+            Err(ClusterError::Outdated { .. }) => Ok(BTreeMap::new()),
+            Err(error) => Err(error),
         }
     }
 

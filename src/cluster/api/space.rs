@@ -21,7 +21,6 @@ use crate::cluster::state::{
 };
 use crate::cluster::{Cluster, ClusterError};
 use crate::dag::outline::Fingerprint;
-use crate::store::pins::RootList;
 
 pub(crate) use crate::cluster::link::space_messages::{Collected, Verdicts};
 pub use crate::cluster::link::space_messages::{Needed, Verdict};
@@ -182,16 +181,16 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn settle_uploads(&self) -> Result<bool, ClusterError> {
         let pins = self.inner.parts.repo.pins();
-        if pins.is_list_empty(RootList::Uploads).map_err(storage)? {
+        let uploads = pins.uploads().await.map_err(storage)?;
+        if uploads.is_empty() {
             return Ok(false);
         }
 
         if self.adopt_history_if_standalone().await? {
-            let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
-            pins.release_uploads(uploads).await.map_err(storage)?;
+            pins.release_uploads(&uploads).await.map_err(storage)?;
             return Ok(false);
         }
-        space::settle_uploads(&*self.link()?).await
+        space::settle_uploads(&*self.link()?, uploads).await
     }
 
     /// Returns whether this node is in no cluster. If so, also ensures that the content from a

@@ -9,7 +9,7 @@ use super::{
     part_messages::{PartsRequest, PartsResponse},
 };
 use crate::base::{Cid, PeerId};
-use crate::cluster::model::TaskId;
+use crate::cluster::model::{TaskId, store_usage::StoreUsage};
 use crate::cluster::state::{PinId, catalog::EntryId, group::Pool};
 
 /// How long an answer may take, in milliseconds: members walk DAGs for it.
@@ -49,9 +49,18 @@ pub enum HoldsRequest {
     Account { name: String, is_claimed: bool },
     /// To the leader: a question about spread pins.
     Parts(PartsRequest),
+    /// To the leader: what the store of each member contains.
+    Stores,
+    /// From a master to a member: what its store contains.
+    OwnStore,
 }
 
 impl HoldsRequest {
+    /// Whether protocol 1.4.0 lacks the request.
+    pub(super) fn needs_1_5(&self) -> bool {
+        matches!(self, Self::Stores | Self::OwnStore)
+    }
+
     /// Whether the answer needs a walk of DAGs, and so may take [`WAIT_MS`].
     pub(super) fn walks(&self) -> bool {
         !matches!(
@@ -93,6 +102,9 @@ pub enum HoldsResponse {
     Shown,
     ShownAbove(Vec<Cid>),
     Parts(PartsResponse),
+    /// Members that did not answer are left out.
+    Stores(BTreeMap<PeerId, StoreUsage>),
+    OwnStore(StoreUsage),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

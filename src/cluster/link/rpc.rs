@@ -48,7 +48,8 @@ pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
 pub(crate) const PROTOCOL_1_3: &str = "/ipfs-kit/cluster/1.3.0";
 /// The version that adds the calls about holds, disk space and the registry.
 pub(crate) const PROTOCOL_1_4: &str = "/ipfs-kit/cluster/1.4.0";
-/// The version that adds the calls about the blocks that pins without a copy need.
+/// The version that adds the calls about the blocks that pins without a copy need, and about the
+/// classes of stored blocks.
 pub(crate) const PROTOCOL_1_5: &str = "/ipfs-kit/cluster/1.5.0";
 /// The versions that this build serves.
 pub(crate) const PROTOCOLS: &[&str] = &[
@@ -291,6 +292,7 @@ impl RpcRequest {
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Registry(_) => &[PROTOCOL_1_4],
             RpcRequest::Space(request) if request.needs_1_5() => &[PROTOCOL_1_5],
+            RpcRequest::Holds(request) if request.needs_1_5() => &[PROTOCOL_1_5],
             RpcRequest::Space(_) | RpcRequest::Rollout(_) => &[PROTOCOL_1_4],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::{
     ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput,
-    setting::ClusterKey, timing::Timing,
+    setting::ClusterKey, store_usage::StoreUsage, timing::Timing,
 };
 use crate::dag::{outline::Children, parts::Part};
 use crate::net::Net;
@@ -221,6 +221,12 @@ pub trait DataPlane: Send + Sync + 'static {
         _timeout: Duration,
     ) -> BoxFuture<'static, Vec<Children>> {
         Box::pin(async move { vec![None; cids.len()] })
+    }
+
+    /// Measures the classes of the stored blocks.
+    #[doc(hidden)]
+    fn store_usage(&self) -> BoxFuture<'static, Result<StoreUsage, ClusterError>> {
+        Box::pin(async { Ok(StoreUsage::default()) })
     }
 
     /// Collects garbage, and returns the number of removed blocks.

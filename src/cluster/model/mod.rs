@@ -42,6 +42,8 @@ pub(crate) mod setting;
 pub mod spec;
 pub(crate) mod steady_time;
 #[doc(hidden)]
+pub mod store_usage;
+#[doc(hidden)]
 pub mod task;
 pub(crate) mod timing;
 pub mod token;

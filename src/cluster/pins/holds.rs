@@ -22,7 +22,9 @@ use crate::cluster::link::{
         ClusterHolds, ExpiringPin, HeldResult, HoldsRequest, HoldsResponse, RootUsage, StrongerPin,
     },
 };
-use crate::cluster::model::{Certificate, ClusterError, PinRecord, refused, storage};
+use crate::cluster::model::{
+    Certificate, ClusterError, PinRecord, refused, storage, store_usage::StoreUsage,
+};
 use crate::cluster::settings;
 use crate::cluster::state::{
     HOLDS_LEVEL, PinId, StateError,
@@ -69,6 +71,12 @@ pub async fn answer(
             from.require(Role::Master)?;
             HoldsResponse::OwnBuckets(buckets::of_own_copy(member, root).await?)
         }
+        (HoldsRequest::OwnStore, _) => {
+            from.require(Role::Master)?;
+            let measuring = tokio::time::timeout(MEMBERS_TIMEOUT, member.data.store_usage());
+            let too_slow = |_| refused(Kind::Busy, "failed to measure this member's store in time");
+            HoldsResponse::OwnStore(measuring.await.map_err(too_slow)??)
+        }
         (_, None) => return Ok(member.link.redirect()),
         (HoldsRequest::Lowered(cids, pool), Some(tracker)) => {
             HoldsResponse::Lowered(lowered(tracker, cids, pool).map_err(storage)?)
@@ -77,6 +85,7 @@ pub async fn answer(
         (HoldsRequest::Parts(request), Some(tracker)) => {
             HoldsResponse::Parts(Box::pin(parts::answer(tracker, request)).await?)
         }
+        (HoldsRequest::Stores, Some(tracker)) => HoldsResponse::Stores(stores(tracker).await?),
         (HoldsRequest::Expiring(ids), Some(tracker)) => {
             HoldsResponse::Expiring(expiring(tracker, &ids).map_err(storage)?)
         }
@@ -374,6 +383,24 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
         roots: roots.into_iter().map(|(_, root)| root).collect(),
         next,
     })
+}
+
+/// The stores of the members that answer.
+async fn stores(tracker: &PinTracker) -> Result<BTreeMap<PeerId, StoreUsage>, ClusterError> {
+    let members = tracker.raft.state().members().map_err(storage)?;
+    let requests = members
+        .iter()
+        .filter(|member| !is_away(tracker, member))
+        .map(|member| (member.peer, HoldsRequest::OwnStore))
+        .collect();
+
+    let mut stores = BTreeMap::new();
+    for (peer, answer) in ask_members(tracker, requests, MEMBERS_TIMEOUT).await {
+        if let HoldsResponse::OwnStore(store) = answer {
+            stores.insert(peer, store);
+        }
+    }
+    Ok(stores)
 }
 
 /// Sets the size of each root to the largest that one of its holders reports.

@@ -15,7 +15,7 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::settings;
 use crate::cluster::state::{PinId, StateError, catalog::RequestState};
-use crate::store::pins::{RootList, RootState};
+use crate::store::pins::Upload;
 
 /// The timeout for verdicts is short, because writes of blocks may be waiting for space.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -213,14 +213,12 @@ pub async fn verdicts(link: &Link, roots: Vec<Cid>) -> Result<Verdicts, ClusterE
 
 /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are being
 /// copied.
-pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
-    let pins = link.repo.pins();
-    if pins.is_list_empty(RootList::Uploads).map_err(storage)? {
+pub async fn settle_uploads(link: &Link, uploads: Vec<Upload>) -> Result<bool, ClusterError> {
+    if uploads.is_empty() {
         return Ok(false);
     }
 
-    let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
-    let verdicts = verdicts(link, uploads.iter().map(|upload| upload.root).collect())
+    let verdicts = verdicts(link, uploads.iter().map(Upload::root).collect())
         .await?
         .each;
     let is_copying = verdicts.contains(&Verdict::Copying);
@@ -228,22 +226,28 @@ pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
     let mut logged = Vec::new();
     let mut ended = Vec::new();
     for (upload, verdict) in uploads.into_iter().zip(verdicts) {
-        match upload.state {
-            RootState::Proposed if upload.age_ms() < PROPOSAL_TTL_MS => {}
-            RootState::Proposed if verdict != Verdict::Unpinned => logged.push(upload),
-            _ if verdict.is_dispensable() => ended.push(upload),
-            _ => {}
+        let is_proposed = !upload.is_confirmed();
+        if is_proposed && upload.age_ms() < PROPOSAL_TTL_MS {
+            continue;
+        }
+
+        if is_proposed && verdict != Verdict::Unpinned {
+            logged.push(upload);
+        } else if verdict.is_dispensable() {
+            ended.push(upload);
         }
     }
 
+    let pins = link.repo.pins();
     pins.confirm_uploads(&logged).await.map_err(storage)?;
-    pins.release_uploads(ended).await.map_err(storage)?;
+    pins.release_uploads(&ended).await.map_err(storage)?;
     Ok(is_copying)
 }
 
 /// Runs garbage collection on this member.
 async fn collect(member: &Replicator) -> Result<Collected, ClusterError> {
-    if let Err(error) = settle_uploads(&member.link).await {
+    let uploads = member.link.repo.pins().uploads().await.map_err(storage)?;
+    if let Err(error) = settle_uploads(&member.link, uploads).await {
         debug!(%error, "failed to release uploads; this collection keeps them");
     }
 

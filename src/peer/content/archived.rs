@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CidSet, Content, ContentError, PinProgress, Purpose,
+    CidSet, Content, ContentError, PinProgress,
     links::{DagSearch, Inspected, StoredBlocks, is_invalid_block},
     pins::fetch_all,
 };
@@ -106,7 +106,7 @@ impl Content {
     /// `timeout` applies to each block.
     #[doc(hidden)]
     pub async fn heal_archived(&self, timeout: Duration) -> Result<(), ContentError> {
-        let repairing = self.for_purpose(Purpose::Repair).with_timeout(timeout);
+        let repairing = self.with_timeout(timeout);
         let mut search = MissingSearch::new(self, Lack::InDamagedPack);
 
         let mut pages = self.kept_roots();
@@ -118,7 +118,7 @@ impl Content {
                     continue;
                 }
 
-                let source = repairing.source(pin.cid);
+                let source = repairing.source(pin.cid).for_repair();
                 let fetched = match pin.kind {
                     PinKind::Recursive => {
                         Box::pin(fetch_all(&source, pin.cid, None, &PinProgress::default())).await

@@ -1,13 +1,14 @@
 //! [`BlockSource`]: reads blocks from the local store, then from the disk cache and the network if
 //! there is one.
 
+mod listing;
 mod member;
 
 use std::{
     collections::HashMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -17,8 +18,8 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-pub(super) use self::member::MemberState;
-use self::member::StoragePolicy;
+pub(super) use self::{listing::Listing, member::MemberState};
+use self::{listing::Origin, member::StoragePolicy};
 use super::{
     ContentError, Throttle,
     prefetch::{BlockPrefetch, Follow},
@@ -27,10 +28,7 @@ use crate::{
     base::{Block, Cid, Codec, Kind, cid, heavy},
     dag::{self, DagError, ImportParams, dir::DirBuilder, pb::PbNode},
     exchange::{Exchange, Session},
-    store::{
-        Blocks, ReaderId, StoreError,
-        pins::{Pins, RootList, RootState},
-    },
+    store::{Blocks, ReaderId, StoreError},
 };
 
 /// How long peers may take to replace a block that is damaged in the archive.
@@ -87,13 +85,6 @@ impl FetchLimit {
     }
 }
 
-/// The list that records the root once one of its blocks is fetched into the store.
-struct Listing {
-    pins: Pins,
-    list: RootList,
-    is_done: AtomicBool,
-}
-
 impl BlockSource {
     pub(crate) fn new(
         blocks: Blocks,
@@ -119,49 +110,26 @@ impl BlockSource {
         }
     }
 
-    /// The same source, which lists its root when it first stores a block.
-    pub(super) fn listing_in(self, pins: &Pins, list: Option<RootList>) -> Self {
-        let listing = list.map(|list| {
-            Arc::new(Listing {
-                pins: pins.clone(),
-                list,
-                is_done: AtomicBool::new(false),
-            })
-        });
-        BlockSource { listing, ..self }
+    /// The same source, which lists the roots of the blocks that it stores.
+    pub(super) fn with_listing(self, listing: Listing) -> Self {
+        BlockSource {
+            listing: Some(Arc::new(listing)),
+            ..self
+        }
     }
 
-    async fn list_root(&self) {
-        let Some(listing) = &self.listing else { return };
-        if self.reader.is_some()
-            || self.root == Cid::default()
-            || listing.is_done.swap(true, Ordering::Relaxed)
-        {
-            return;
+    /// The same source for blocks that a root of the caller leads to.
+    pub(super) fn without_listing(self) -> Self {
+        BlockSource {
+            listing: None,
+            ..self
         }
+    }
 
-        let writing = async {
-            listing
-                .pins
-                .list_root(listing.list, self.root, RootState::Normal)
-                .await?;
-
-            // Otherwise a crash would leave the blocks below it on the disk for good.
-            if listing.list == RootList::Released
-                && !listing.pins.is_listed(listing.list, &self.root)?
-                && self
-                    .blocks
-                    .links(&self.root)
-                    .await?
-                    .is_some_and(|links| !links.is_empty())
-            {
-                listing.pins.save_lists().await?;
-            }
-            Ok::<(), StoreError>(())
-        };
-        if let Err(error) = Box::pin(writing).await {
-            warn!(%error, "failed to record the root of fetched content");
-        }
+    /// The same source for blocks that replace damaged ones. They are always stored, and keep their
+    /// class.
+    pub(super) fn for_repair(self) -> Self {
+        self.without_listing().on_member(None)
     }
 
     /// The same source for a caller that only passes the bytes on, and does not need blocks to be
@@ -273,9 +241,7 @@ impl BlockSource {
             {
                 let repair_source = BlockSource {
                     timeout: self.timeout.min(REPAIR_TIMEOUT),
-                    listing: None,
-                    member: None,
-                    ..self.clone()
+                    ..self.clone().for_repair()
                 };
                 Box::pin(repair_source.fetch(cid, declared))
                     .await
@@ -329,13 +295,13 @@ impl BlockSource {
         };
 
         if self.reader.is_none() && !self.is_passing_through() {
-            self.store(cid, &bytes).await?;
+            self.store(cid, &bytes, Origin::Outside).await?;
         }
         Ok(bytes)
     }
 
     /// Stores a block unless it is stored or the store is full.
-    async fn store(&self, cid: &Cid, bytes: &Bytes) -> Result<(), ContentError> {
+    async fn store(&self, cid: &Cid, bytes: &Bytes, origin: Origin) -> Result<(), ContentError> {
         if cid == empty_dir().cid() || self.blocks.has(cid).await? {
             return Ok(());
         }
@@ -346,8 +312,9 @@ impl BlockSource {
             dag::links(cid, bytes).ok(),
         )?;
 
-        self.list_root().await;
-        match self.blocks.put(vec![block]).await {
+        let stored = self.blocks.put(vec![block]).await;
+        self.list_fetched(cid, origin).await;
+        match stored {
             Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => {
                 Ok(())
             }
@@ -400,13 +367,13 @@ impl BlockSource {
                     Box::pin(self.fetch_as_member(member, exchange, cid, declared)).await?
                 }
                 None => {
-                    self.release_ahead(cid).await;
+                    self.list_ahead(cid).await;
                     // A repair has to store its block.
                     self.blocks.transit().remove(cid);
                     let bytes = self
                         .receive(self.main_session(exchange), cid, declared)
                         .await?;
-                    self.list_root().await;
+                    self.list_fetched(cid, Origin::Outside).await;
                     bytes
                 }
             };
@@ -416,17 +383,6 @@ impl BlockSource {
             }
             Ok(bytes)
         })
-    }
-
-    /// Lists the root before its block is stored, if it is to be reclaimed.
-    async fn release_ahead(&self, cid: &Cid) {
-        if let Some(listing) = &self.listing
-            && listing.list == RootList::Released
-            && *cid == self.root
-            && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
-        {
-            warn!(%error, "failed to record the root of fetched content");
-        }
     }
 
     fn main_session(&self, exchange: &Exchange) -> &Session {
@@ -477,7 +433,7 @@ impl BlockSource {
         let bytes = self.get_sized(cid, declared).await?;
         if self.blocks.has_archive() {
             // The exchange does not report why a block found no space.
-            Box::pin(self.store(cid, &bytes)).await?;
+            Box::pin(self.store(cid, &bytes, self.origin_of(cid))).await?;
         }
 
         match self.blocks.claim(cid) {

@@ -88,7 +88,8 @@ impl Content {
     #[doc(hidden)]
     pub async fn commit_blocks(&self, cids: &[Cid], pin: bool) -> Result<(), ContentError> {
         self.repo.blocks().sync().await?;
-        if !pin {
+        // The pin of a member does not say whose content it has.
+        if !pin || self.is_member() {
             self.list_added(cids).await?;
         }
 

@@ -10,11 +10,11 @@ use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
-use super::{Content, ContentError, Counted, PinProgress, Purpose, pins::fetch_all};
+use super::{Content, ContentError, Counted, PinProgress, pins::fetch_all};
 use crate::{
     base::{Cid, time, units::format_size},
     dag::DagError,
-    store::pins::{HoldGuard, RootList, RootState},
+    store::pins::{HoldGuard, SpareReason},
 };
 
 /// DAGs of more than one block that are fetched at once; each wants many blocks.
@@ -74,7 +74,7 @@ pub struct Copier {
 impl Copier {
     pub fn new(content: &Content) -> Self {
         Copier {
-            content: content.for_purpose(Purpose::Cluster),
+            content: content.for_cluster(),
             dags: Semaphore::new(CONCURRENT_DAGS),
             large: Semaphore::new(1),
             refusals: Mutex::new(LruCache::new(MAX_REFUSALS)),
@@ -227,7 +227,7 @@ impl Copier {
         }
     }
 
-    /// Asks the store to reclaim released blocks if `needed` bytes are not free but fit its
+    /// Asks the store to reclaim spare blocks if `needed` bytes are not free but fit its
     /// capacity.
     async fn ask_for_space(&self, needed: u64) {
         let blocks = self.content.repo.blocks();
@@ -272,11 +272,9 @@ impl Copier {
 
         // A retry that has fetched nothing does not restart the grace period.
         if earlier.is_none() && !self.content.has_all_blocks(&root).await? {
-            self.content
-                .repo
-                .pins()
-                .list_root(RootList::Released, root, RootState::Leftover)
-                .await?;
+            let pins = self.content.repo.pins();
+            pins.list_spare(root, SpareReason::Abandoned).await?;
+            pins.note_release();
         }
         Ok(())
     }

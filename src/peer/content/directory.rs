@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt};
 
 use super::{
-    Content, ContentError, Purpose,
+    Content, ContentError,
     read::{MAX_ENTRIES, list},
 };
 use crate::{
@@ -66,8 +66,8 @@ impl Content {
             }
         };
 
-        if self.purpose == Purpose::Job {
-            self.repo.pins().release_ahead(root).await?;
+        if self.is_for_cluster {
+            self.repo.pins().list_spare_ahead(root).await?;
         }
         self.repo.blocks().put(blocks).await?;
         self.without_syncs().list_added(&[root]).await?;

@@ -259,7 +259,7 @@ async fn part_at(
 
 impl Content {
     /// The cluster's placements; `None` offline and outside a cluster.
-    fn placements(&self) -> Option<&Placements> {
+    pub(super) fn placements(&self) -> Option<&Placements> {
         self.routing.as_ref()?.placements()
     }
 

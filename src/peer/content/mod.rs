@@ -16,6 +16,7 @@ mod car;
 #[cfg(test)]
 mod car_tests;
 mod cid_set;
+mod classes;
 mod compat;
 mod complete;
 mod copier;
@@ -54,7 +55,6 @@ mod pins;
 #[cfg(test)]
 mod pins_tests;
 mod prefetch;
-mod purpose;
 mod read;
 mod refs;
 pub mod repo_transfer;
@@ -106,10 +106,9 @@ pub use {
     entries::{Selection, TreeEntry},
     estimate::Counted,
     extract::{FileObserver, extract_tar_observed, set_attributes, timestamps},
-    gc::{ClusterNeeds, PinnedBlocks, Unknown},
+    gc::{ClassBytes, ClusterNeeds, DueRoots, HoldsVersion, PinnedBlocks, Reclaimed, Unknown},
     links::{LinkWalk, Repeats},
     prefetch::PrefetchBudget,
-    purpose::Purpose,
     throttle::Throttle,
     tree::MAX_DEPTH,
 };
@@ -139,7 +138,10 @@ pub struct Content {
     throttle: Option<Arc<Throttle>>,
     /// Whether to sync blocks that get neither a pin nor a hold.
     syncs: bool,
-    purpose: Purpose,
+    /// Whether added and fetched blocks are spare, and not the user's.
+    is_for_cluster: bool,
+    /// Whether reads on a member store no blocks.
+    passes_through: bool,
     complete: Arc<complete::CompleteRoots>,
     lineage: Arc<lineage::Lineage>,
     files: Arc<mfs::TreeState>,
@@ -162,7 +164,8 @@ impl Content {
             request: None,
             throttle: None,
             syncs: true,
-            purpose: Purpose::User,
+            is_for_cluster: false,
+            passes_through: false,
             complete: Arc::default(),
             lineage: Arc::default(),
             files: Arc::new(mfs::TreeState::new()),
@@ -251,7 +254,6 @@ impl Content {
 
     /// The block source for one operation on the DAG below `root`.
     fn source(&self, root: Cid) -> block_source::BlockSource {
-        let member = |routing| block_source::MemberState::new(routing, &self.lineage, self.purpose);
         block_source::BlockSource::new(
             self.repo.blocks().clone(),
             self.exchange.clone(),
@@ -260,8 +262,11 @@ impl Content {
             self.request.clone(),
         )
         .with_throttle(self.throttle.clone())
-        .on_member(self.routing.as_ref().and_then(member))
-        .listing_in(self.repo.pins(), self.purpose.list_of_fetched())
+        .on_member(block_source::MemberState::new(self))
+        .with_listing(block_source::Listing::new(
+            self.repo.pins(),
+            self.is_for_cluster,
+        ))
     }
 
     /// Adds a file, a symbolic link or, when `recursive`, a folder of the local file system. Syncs

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Content, ContentError, Purpose};
+use super::{Content, ContentError};
 use crate::{
     base::{Block, Cid, Codec, LinkedBlock, PeerId},
     dag::{
@@ -11,14 +11,14 @@ use crate::{
         pb::{self, PbLink, PbNode},
         unixfs::{DataType, UnixFs},
     },
-    store::pins::{RootList, RootState},
+    store::pins::BlockClass,
 };
 
 /// Maximum shards of a directory that are read to name the entries of one part.
 const MAX_SHARDS: usize = 64;
 
 impl Content {
-    /// Cuts a node into parts, and stores their manifests as reclaimable blocks. Fetches only the
+    /// Cuts a node into parts, and stores their manifests as spare blocks. Fetches only the
     /// node.
     #[doc(hidden)]
     pub async fn cut(&self, node: Cid, part_bytes: u64) -> Result<Vec<Part>, ContentError> {
@@ -48,10 +48,7 @@ impl Content {
     /// Reads a block in such a way that it keeps nothing below it from being reclaimed.
     async fn block_alone(&self, node: &Cid) -> Result<Bytes, ContentError> {
         let alone = parts::block_alone(node);
-        self.for_purpose(Purpose::Cluster)
-            .source(alone)
-            .get(&alone)
-            .await
+        self.for_cluster().source(alone).get(&alone).await
     }
 
     async fn store_manifests(&self, manifests: Vec<Block>) -> Result<(), ContentError> {
@@ -65,18 +62,15 @@ impl Content {
         // An unlisted manifest would keep its part forever, so the rows are saved first, in case of
         // a crash. They may be pruned while they have no block, so they are listed again
         // afterwards.
-        self.list_released(&roots).await?;
+        self.list_manifests(&roots).await?;
         self.repo.pins().save_lists().await?;
         self.repo.blocks().put(blocks).await?;
-        self.list_released(&roots).await
+        self.list_manifests(&roots).await
     }
 
-    async fn list_released(&self, roots: &[Cid]) -> Result<(), ContentError> {
+    async fn list_manifests(&self, roots: &[Cid]) -> Result<(), ContentError> {
         for root in roots {
-            self.repo
-                .pins()
-                .list_root(RootList::Released, *root, RootState::Normal)
-                .await?;
+            self.repo.pins().list_root(BlockClass::Spare, *root).await?;
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use crate::{
     store::{
         Pin, PinKind, StoreError,
         blocks::AddGuard,
-        pins::{HoldGuard, OwnerKind},
+        pins::{HoldGuard, OwnerKind, PinTerms},
     },
 };
 
@@ -110,6 +110,36 @@ impl Content {
         name: Option<String>,
         progress: &PinProgress,
     ) -> Result<bool, ContentError> {
+        self.pin_on_terms(cid, kind, name, self.pin_terms(), progress)
+            .await
+    }
+
+    /// Pins a DAG until `expires_ms`. An existing pin keeps its name, and lasts at least as long as
+    /// before.
+    #[doc(hidden)]
+    pub async fn pin_until(
+        &self,
+        cid: &Cid,
+        name: String,
+        expires_ms: u64,
+    ) -> Result<bool, ContentError> {
+        let terms = PinTerms {
+            expires_ms: Some(expires_ms),
+            ..self.pin_terms()
+        };
+        let progress = PinProgress::default();
+        self.pin_on_terms(cid, PinKind::Recursive, Some(name), terms, &progress)
+            .await
+    }
+
+    async fn pin_on_terms(
+        &self,
+        cid: &Cid,
+        kind: PinKind,
+        name: Option<String>,
+        terms: PinTerms,
+        progress: &PinProgress,
+    ) -> Result<bool, ContentError> {
         let source = self.source(*cid);
         let _guards = self.guard_fetch(cid);
         match kind {
@@ -118,7 +148,11 @@ impl Content {
         }
 
         self.repo.blocks().sync().await?;
-        let new = self.repo.pins().add(cid, kind, name).await?;
+        let new = self
+            .repo
+            .pins()
+            .add_on_terms(cid, kind, name, terms)
+            .await?;
         self.announce(cid).await;
         Ok(new)
     }
@@ -147,7 +181,10 @@ impl Content {
         // Shared blocks were not visited. This comes before the pin moves, as the caller may cancel
         // this future after it.
         self.protect(*to).await?;
-        self.repo.pins().update(from, to, unpin).await?;
+        self.repo
+            .pins()
+            .update_borrowing(from, to, unpin, self.is_member())
+            .await?;
         self.announce(to).await;
         Ok(())
     }

@@ -4,7 +4,7 @@
 use futures::stream::FuturesUnordered;
 
 use super::{
-    Content, ContentError, PinProgress, Purpose,
+    Content, ContentError, PinProgress,
     links::{LinkWalk, Repeats},
     pins::{fetch_all, fetch_window},
 };
@@ -29,7 +29,7 @@ impl Content {
         root: Cid,
         progress: &PinProgress,
     ) -> Result<(), ContentError> {
-        let source = &self.for_purpose(Purpose::Job).source(root).reading();
+        let source = &self.passing_through().source(root).reading();
         let visit = |cid: Cid, ()| async move {
             if let Some(size) = source.blocks.size(&cid).await? {
                 progress.count(size.into());

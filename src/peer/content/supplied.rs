@@ -10,7 +10,7 @@ use futures::{
 };
 
 use super::{
-    AddOptions, Content, ContentError, PinProgress, Purpose,
+    AddOptions, Content, ContentError, PinProgress,
     block_source::BlockSource,
     car::{CONCURRENT_BATCHES, batches, verify_sections},
     pins::fetch_all,
@@ -75,7 +75,7 @@ impl Content {
         let was_stored = self.repo.blocks().has(&cid).await?;
         let bytes = self.unlisted_source(origin).get(&cid).await?;
         if !was_stored {
-            self.for_purpose(Purpose::Job).list_added(&[cid]).await?;
+            self.for_cluster().list_added(&[cid]).await?;
         }
         Ok(bytes)
     }
@@ -112,6 +112,6 @@ impl Content {
     fn unlisted_source(&self, origin: Cid) -> BlockSource {
         self.with_timeout(FETCH_TIMEOUT)
             .source(origin)
-            .listing_in(self.repo.pins(), None)
+            .without_listing()
     }
 }

@@ -131,10 +131,8 @@ impl Content {
             let blocks = self.repo.blocks();
             let outcome = match repair {
                 Repair::Heal(timeout) => {
-                    let repairing = self
-                        .for_purpose(super::Purpose::Repair)
-                        .with_timeout(timeout);
-                    match repairing.block_get(&cid).await {
+                    let repairing = self.with_timeout(timeout).source(cid).for_repair();
+                    match repairing.get(&cid).await {
                         Ok(_) if blocks.has(&cid).await? => Ok(", healed"),
                         Ok(_) => {
                             Err(", failed to heal (it was fetched and could not be stored)"

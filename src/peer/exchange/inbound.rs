@@ -476,6 +476,7 @@ async fn store_and_deliver(
         blocks.push(new);
     }
 
+    inner.note_sender(&peer, &data);
     match inner.blocks.put_fetched(blocks).await {
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.

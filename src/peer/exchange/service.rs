@@ -3,11 +3,13 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    num::NonZeroUsize,
     sync::{Arc, atomic::AtomicU64},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
@@ -27,6 +29,7 @@ use super::{
 };
 use crate::{
     base::{Cid, PeerId, Tasks, cid::Multihash, time},
+    dag::outline::Fingerprint,
     deny::DenyList,
     net::{Class, Net, NetError, PeerEvent, Stream},
     routing::{
@@ -50,6 +53,9 @@ const SCORE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_SCORE: f64 = 0.1;
 /// Blocks that [`Inner::recheck`] looks up before it yields to other tasks.
 const RECHECK_BATCH: usize = 256;
+/// The blocks from outside its cluster that a member remembers. Readers ask at once, or when they
+/// store a block that has passed through memory.
+const MAX_FROM_OUTSIDE: NonZeroUsize = NonZeroUsize::new(65_536).expect("it is not 0");
 
 /// Fetches and serves blocks. Cheap to clone; all clones are the same service.
 #[derive(Clone)]
@@ -81,6 +87,8 @@ pub(super) struct Inner {
     pub(super) stored_blocks: AtomicU64,
     /// Total bytes fetched, which determines when a background sync starts.
     pub(super) fetched_bytes: AtomicU64,
+    /// On a member, the latest blocks that peers outside its cluster have sent.
+    from_outside: Mutex<LruCache<Fingerprint, ()>>,
 }
 
 /// The Bitswap client and the waiters for blocks.
@@ -135,6 +143,7 @@ impl Exchange {
             want_writers: Mutex::default(),
             reply_writers: Mutex::default(),
             inbound_limits: Arc::default(),
+            from_outside: Mutex::new(LruCache::sparse(MAX_FROM_OUTSIDE)),
             counters: Counters::default(),
             fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
@@ -190,6 +199,12 @@ impl Exchange {
                 .set_request(session.id(), request);
         }
         session
+    }
+
+    /// Whether a block that this member has just received came from outside its cluster.
+    pub(crate) fn is_from_outside(&self, cid: &Cid) -> bool {
+        let block = Fingerprint::of(cid);
+        self.inner.from_outside.lock().contains(&block)
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one
@@ -367,6 +382,23 @@ impl Inner {
             waiters.notify(&Ok(data));
         }
         still_wanted.into_iter().filter(|f| *f).count()
+    }
+
+    /// Records for [`Exchange::is_from_outside`] that `peer` has sent these blocks.
+    pub(super) fn note_sender(&self, peer: &PeerId, blocks: &[(Cid, Bytes)]) {
+        if self.routing.placements().is_none() {
+            return;
+        }
+
+        let is_member = self.net.filter().admitted().peers.contains(peer);
+        let mut from_outside = self.from_outside.lock();
+        for (cid, _) in blocks {
+            if is_member {
+                from_outside.pop(&Fingerprint::of(cid));
+            } else {
+                from_outside.put(Fingerprint::of(cid), ());
+            }
+        }
     }
 
     /// Delivers blocks that were stored, by any task, to the peers and sessions that want them.

@@ -151,7 +151,7 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
 
             info!(used, watermark, "collecting garbage");
             if let Err(error) = content
-                .collect()
+                .collect_unattended()
                 .try_for_each(|_| std::future::ready(Ok(())))
                 .await
             {

@@ -22,7 +22,7 @@ use crate::{
         model::{MemberState, view::ShownState},
         state::HOLDS_LEVEL,
     },
-    content::{Content, PinProgress, Purpose},
+    content::{Content, PinProgress},
     dag::read::DirEntry,
 };
 
@@ -113,7 +113,8 @@ impl Remote {
         }
 
         let stat = content
-            .for_purpose(Purpose::Job)
+            .for_cluster()
+            .passing_through()
             .node_stat(&result.into())
             .boxed()
             .await?;
@@ -335,7 +336,7 @@ impl Jobs {
     /// own would keep this member's copies of its entries after their pin is removed.
     pub(super) fn for_cluster(&self) -> Jobs {
         Jobs {
-            content: self.content.for_purpose(Purpose::Job),
+            content: self.content.for_cluster().passing_through(),
             ..self.clone()
         }
     }

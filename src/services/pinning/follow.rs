@@ -127,7 +127,7 @@ impl Pinning {
             None => None,
         };
 
-        let content = self.content.for_purpose(crate::content::Purpose::Cluster);
+        let content = self.content.for_cluster();
         Ok(Target {
             cid: content.resolve_path(&resolved.path).await?.cid,
             record,

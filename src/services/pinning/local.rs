@@ -17,7 +17,7 @@ use crate::{
         catalog::{Catalog, Change, Entry, Progress, RequestPage, RequestQuery, Writer},
         state::{KvTables, Overlay, Row, StateError, StateRead, tables},
     },
-    content::{Content, Copier, CopyFailure, PinProgress, Purpose},
+    content::{Content, Copier, CopyFailure, PinProgress},
     net::Net,
     store::{
         Batch, Durability,
@@ -88,9 +88,7 @@ pub(super) struct LocalRequests {
 impl LocalRequests {
     pub fn new(content: Content, net: Net, cluster: Cluster) -> Self {
         let rows = Rows(KvTables(content.repo().state().clone()));
-        let content = content
-            .for_purpose(Purpose::Cluster)
-            .with_timeout(BLOCK_TIMEOUT);
+        let content = content.for_cluster().with_timeout(BLOCK_TIMEOUT);
 
         LocalRequests {
             copier: Copier::new(&content),

@@ -1,5 +1,5 @@
-//! Decides when released blocks are reclaimed: after their grace time, or when a put needs their
-//! space. The leader is asked about each root first. Start with [`Reclaimer::run`].
+//! Decides which spare roots are reclaimed, and when: after their grace time, or in the order of
+//! [`Turn`] when a put needs space. Start with [`Reclaimer::run`].
 
 use std::{
     collections::HashSet,
@@ -10,12 +10,12 @@ use tokio::sync::mpsc;
 
 use super::PinningError;
 use crate::{
-    base::{Cid, DutyCycle, time},
+    base::{Cid, DutyCycle, OrderBy, time},
     cluster::{Cluster, space::Verdict},
-    content::Content,
+    content::{Content, DueRoots, HoldsVersion, Reclaimed},
     store::{
         blocks::SpaceRequest,
-        pins::{ListedRoot, Pins, RootList, RootState},
+        pins::{BlockClass, ListedRoot, Pins, SpareReason},
     },
 };
 
@@ -30,11 +30,61 @@ const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
 const COPIES_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of requests for space that are served together.
 const MAX_REQUESTS: usize = 256;
+/// The most roots of one sweep.
+const BATCH_ROOTS: usize = 50_000;
+/// A sweep for a put also frees the storage limit divided by this, so that the next puts need no
+/// sweep of their own.
+const HEADROOM_DIVISOR: u64 = 32;
+/// [`Settled`] roots are swept again after this many grace times, as a sweep may have taken a short
+/// operation for a lasting hold.
+const SETTLED_GRACES: u32 = 24;
+
+/// The order in which spare roots give way to a put. Within a turn the oldest goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    /// Another node has this content.
+    CopiedElsewhere,
+    /// `cluster pin add` could still undo the removal of its pin.
+    Unpinned,
+    /// Another node had this content, but its pin lacks copies. It goes only for a put.
+    LastResort,
+}
+
+impl Turn {
+    /// `None` if the root has to stay. Whatever the turn, a sweep keeps the blocks that a pin
+    /// without a complete copy needs.
+    fn of(reason: SpareReason, verdict: Verdict) -> Option<Turn> {
+        match (reason, verdict) {
+            (SpareReason::Abandoned, _) | (_, Verdict::Copied) => Some(Turn::CopiedElsewhere),
+            // The root of a read is often inside a pin, and has none of its own.
+            (SpareReason::Cached, Verdict::Unpinned) => Some(Turn::CopiedElsewhere),
+            (SpareReason::Released, Verdict::Unpinned) => Some(Turn::Unpinned),
+            (SpareReason::Cached, Verdict::Copying | Verdict::Lacking) => Some(Turn::LastResort),
+            (SpareReason::Released, Verdict::Copying | Verdict::Lacking) => None,
+        }
+    }
+}
+
+/// The order of batches, which is that of [`Turn`] as far as it is known without the leader.
+type Rank = (bool, u64, u64);
+
+fn rank(row: &ListedRoot) -> Rank {
+    let is_released = row.reason() == SpareReason::Released;
+    (is_released, row.since_ms, row.stamp)
+}
+
+/// The rows of which sweeps have removed all that they can. Holds or the user's content keep the
+/// rest.
+struct Settled {
+    stamps: HashSet<u64>,
+    holds: HoldsVersion,
+    since: Instant,
+}
 
 pub(super) struct Reclaimer {
     content: Content,
     cluster: Cluster,
-    /// How long released blocks are kept if no put needs their space.
+    /// How long spare blocks are kept if no put needs their space.
     grace: Duration,
     requests: mpsc::Receiver<SpaceRequest>,
     next_round: Instant,
@@ -42,7 +92,10 @@ pub(super) struct Reclaimer {
     /// Set when space could not be freed: the release counter at that point, and the time until
     /// which no attempt is made unless the counter changes.
     exhausted: Option<(u64, Instant)>,
-    /// The log against which the inherited roots were checked.
+    settled: Option<Settled>,
+    /// The time that this round's sweeps have taken, without the waits for the leader.
+    busy: Duration,
+    /// The log against which the forgotten copies were checked.
     checked_history: Option<String>,
     /// Whether archived blocks were removed since their packs were last reclaimed.
     has_archived_garbage: bool,
@@ -58,6 +111,8 @@ impl Reclaimer {
             next_round: time::now(),
             cycle: DutyCycle::new(PAUSE_FACTOR),
             exhausted: None,
+            settled: None,
+            busy: Duration::ZERO,
             checked_history: None,
             has_archived_garbage: false,
         }
@@ -83,7 +138,7 @@ impl Reclaimer {
 
             waiting.clear();
             if let Err(error) = result {
-                debug!(%error, "failed to reclaim released blocks; will retry");
+                debug!(%error, "failed to reclaim spare blocks; will retry");
             }
         }
     }
@@ -97,18 +152,20 @@ impl Reclaimer {
         if self.pins().has_unsaved_lists() {
             self.pins().save_lists().await?;
         }
+        self.pins().remove_expired().await?;
         self.cluster.settle_uploads().await?;
 
         if self.checked_history != self.pins().history()? {
-            self.check_inherited().await?;
+            self.check_forgotten().await?;
         }
         if time::now() < self.next_round {
             return Ok(());
         }
 
-        self.check_inherited().await?;
-        let took = self.reclaim(self.grace).await?;
-        let pause = self.cycle.pause_after(took);
+        self.check_forgotten().await?;
+        self.busy = Duration::ZERO;
+        self.reclaim(None).await?;
+        let pause = self.cycle.pause_after(self.busy);
         self.next_round = time::now() + pause.max(self.grace / ROUNDS_PER_GRACE);
 
         // Compact even if nothing was removed now: a crash may have come between a sweep and its
@@ -135,29 +192,30 @@ impl Reclaimer {
         }
 
         let result = self.reclaim_until_it_fits(wanted).await;
-        let retry_at = time::now() + TICK_INTERVAL.max(started.elapsed() * 2);
+        let now = time::now();
+        let retry_at = now + TICK_INTERVAL.max(now.duration_since(started) * 2);
         self.exhausted = (!self.fits(wanted)).then_some((releases, retry_at));
         result
     }
 
     async fn reclaim_until_it_fits(&mut self, wanted: u64) -> Result<(), PinningError> {
         let started = time::now();
-        // With an archive one pass is enough: archiving frees the rest of the space.
-        let has_archive = self.content.repo().blocks().has_archive();
         let mut tried_releases = None;
 
         loop {
             let is_copying = self.cluster.settle_uploads().await?;
             let releases = self.pins().releases();
             if tried_releases.replace(releases) != Some(releases) {
-                self.reclaim(Duration::ZERO).await?;
-                if has_archive {
+                self.reclaim(Some(wanted)).await?;
+                // One pass is enough: archiving frees the rest of the space.
+                if self.content.repo().blocks().has_archive() {
                     return Ok(());
                 }
                 self.content.compact_for(wanted).await?;
             }
 
-            if self.fits(wanted) || !is_copying || started.elapsed() >= COPIES_TIMEOUT {
+            let is_late = time::now().duration_since(started) >= COPIES_TIMEOUT;
+            if self.fits(wanted) || !is_copying || is_late {
                 return Ok(());
             }
             tokio::time::sleep(COPIES_INTERVAL).await;
@@ -168,68 +226,153 @@ impl Reclaimer {
         self.content.repo().blocks().free_bytes() >= bytes
     }
 
-    /// Reclaims the roots that were released at least `grace` ago, as far as the cluster can do
-    /// without them. Returns how long the collection took.
-    async fn reclaim(&mut self, grace: Duration) -> Result<Duration, PinningError> {
-        let mut rows = Vec::new();
-        for row in self.pins().listed(RootList::Released).await? {
-            if Duration::from_millis(row.age_ms()) >= grace && self.pins().get(&row.root)?.is_none()
-            {
-                rows.push(row);
-            }
-            tokio::task::coop::consume_budget().await;
-        }
-        if rows.is_empty() {
-            return Ok(Duration::ZERO);
-        }
+    /// Reclaims spare roots until `wanted` bytes fit. Without that, it reclaims those whose grace
+    /// time has ended.
+    async fn reclaim(&mut self, wanted: Option<u64>) -> Result<(), PinningError> {
+        let min_age = wanted.map_or(self.grace, |_| Duration::ZERO);
+        let mut after = None;
 
-        let verdicts = self.cluster.verdicts(roots(&rows)).await?;
-        let mut due = Vec::new();
-        let mut abandoned = HashSet::new();
-        for (row, verdict) in std::iter::zip(rows, verdicts.each) {
-            let is_leftover = row.state == RootState::Leftover;
-            if is_leftover && verdict == Verdict::Lacking {
-                abandoned.insert(row.root);
-            }
-            if is_leftover || verdict.is_dispensable() {
-                due.push(row);
-            }
-        }
-        if due.is_empty() {
-            return Ok(Duration::ZERO);
-        }
+        loop {
+            let batch = self.next_batch(min_age, after).await?;
+            let Some(last) = batch.last().map(rank) else {
+                return Ok(());
+            };
+            let is_last_batch = batch.len() < BATCH_ROOTS;
 
-        let started = time::now();
-        let reclaimed = self
-            .content
-            .reclaim(due, abandoned)
-            .await
-            .unwrap_or_else(|error| {
-                warn!(%error, "failed to reclaim released blocks");
-                Default::default()
-            });
-        let took = started.elapsed().saturating_sub(reclaimed.waited);
+            let due = self.due_roots(batch, wanted).await?;
+            let reclaimed = self.sweep(due).await?;
+            if reclaimed.blocks > 0 {
+                let has_archive = self.content.repo().blocks().has_archive();
+                let pressing = wanted.filter(|_| !has_archive);
+                self.content.compact_for(pressing.unwrap_or(0)).await?;
+            }
 
-        if reclaimed.blocks > 0 {
-            self.has_archived_garbage |= reclaimed.frees_packs;
-            self.content.compact_for(0).await?;
-            info!(blocks = reclaimed.blocks, "released blocks were reclaimed");
+            if wanted.is_some_and(|wanted| self.fits(wanted)) {
+                return Ok(());
+            }
+            if reclaimed.has_more {
+                continue;
+            }
+            if is_last_batch {
+                return Ok(());
+            }
+            after = Some(last);
         }
-        Ok(took)
     }
 
-    /// Unlists the inherited roots that the current log pins: if they are unpinned later, that is
-    /// intended.
-    async fn check_inherited(&mut self) -> Result<(), PinningError> {
-        let history = self.pins().history()?;
-        let rows = self.pins().listed(RootList::Inherited).await?;
+    /// The first spare roots of at least `min_age` whose [`Rank`] follows `after`, in that order.
+    async fn next_batch(
+        &self,
+        min_age: Duration,
+        after: Option<Rank>,
+    ) -> Result<Vec<ListedRoot>, PinningError> {
+        let keep_first = |batch: &mut Vec<ListedRoot>| {
+            batch.order_by_key(rank);
+            batch.truncate(BATCH_ROOTS);
+        };
 
-        if !rows.is_empty() {
+        let mut batch = Vec::new();
+        let mut pages = self.pins().roots(BlockClass::Spare);
+        while let Some(page) = pages.next().await? {
+            for row in page {
+                let is_old = Duration::from_millis(row.age_ms()) >= min_age;
+                if is_old && Some(rank(&row)) > after && self.pins().get(&row.root)?.is_none() {
+                    batch.push(row);
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            if batch.len() >= 2 * BATCH_ROOTS {
+                keep_first(&mut batch);
+            }
+        }
+
+        keep_first(&mut batch);
+        Ok(batch)
+    }
+
+    /// Asks the leader about a batch, and puts the roots that may go in their order.
+    async fn due_roots(
+        &self,
+        batch: Vec<ListedRoot>,
+        wanted: Option<u64>,
+    ) -> Result<DueRoots, PinningError> {
+        let verdicts = self.cluster.verdicts(roots(&batch)).await?;
+
+        let mut turns = Vec::new();
+        let mut abandoned = HashSet::new();
+        for (row, verdict) in std::iter::zip(batch, verdicts.each) {
+            if row.reason() == SpareReason::Abandoned && verdict == Verdict::Lacking {
+                abandoned.insert(row.root);
+            }
+            match Turn::of(row.reason(), verdict) {
+                Some(Turn::LastResort) if wanted.is_none() => {}
+                Some(turn) => turns.push((turn, row)),
+                None => {}
+            }
+        }
+        turns.order_by_key(|(turn, row)| (*turn, row.since_ms));
+
+        let blocks = self.content.repo().blocks();
+        let headroom = blocks.limit().unwrap_or(0) / HEADROOM_DIVISOR;
+        let lacking = |wanted: u64| wanted.saturating_sub(blocks.free_bytes());
+        Ok(DueRoots {
+            rows: turns.into_iter().map(|(_, row)| row).collect(),
+            abandoned,
+            goal_bytes: wanted.map_or(u64::MAX, |wanted| lacking(wanted).saturating_add(headroom)),
+        })
+    }
+
+    /// Sweeps below the due roots, unless all of them are settled.
+    async fn sweep(&mut self, due: DueRoots) -> Result<Reclaimed, PinningError> {
+        let started = time::now();
+        let holds = self.content.holds_version()?;
+        let max_age = self.grace * SETTLED_GRACES;
+        self.settled.take_if(|settled| {
+            settled.holds != holds || started.duration_since(settled.since) >= max_age
+        });
+
+        let settled = self.settled.get_or_insert_with(|| Settled {
+            stamps: HashSet::new(),
+            holds,
+            since: started,
+        });
+        let stamps: Vec<u64> = due.rows.iter().map(|row| row.stamp).collect();
+        if stamps.iter().all(|stamp| settled.stamps.contains(stamp)) {
+            return Ok(Reclaimed::default());
+        }
+
+        debug!(roots = stamps.len(), "sweeping below spare roots");
+        let reclaimed = self.content.reclaim(due).await.unwrap_or_else(|error| {
+            warn!(%error, "failed to reclaim spare blocks");
+            Reclaimed::default()
+        });
+        let took = time::now().duration_since(started);
+        self.busy += took.saturating_sub(reclaimed.waited);
+
+        if reclaimed.blocks > 0 {
+            info!(blocks = reclaimed.blocks, "spare blocks were reclaimed");
+            self.has_archived_garbage |= reclaimed.frees_packs;
+            // These may have kept the roots of other batches.
+            settled.stamps.clear();
+        }
+        if reclaimed.is_final {
+            settled.stamps.extend(stamps);
+        }
+        Ok(reclaimed)
+    }
+
+    /// Ends the holds on those forgotten copies that the current log pins: if they are unpinned
+    /// later, that is intended.
+    async fn check_forgotten(&mut self) -> Result<(), PinningError> {
+        let history = self.pins().history()?;
+
+        let mut pages = self.pins().roots(BlockClass::Held);
+        while let Some(rows) = pages.next().await? {
             let verdicts = self.cluster.verdicts(roots(&rows)).await?;
             let pinned: Vec<ListedRoot> = std::iter::zip(rows, verdicts.each)
                 .filter_map(|(row, verdict)| (verdict != Verdict::Unpinned).then_some(row))
                 .collect();
-            self.pins().unlist(RootList::Inherited, &pinned).await?;
+            self.pins().unlist(BlockClass::Held, &pinned).await?;
         }
 
         self.checked_history = history;

@@ -21,7 +21,7 @@ use crate::{
         job_leader::JobLeader,
         replication::{PinStatus, Pool},
     },
-    content::{Content, Purpose},
+    content::Content,
     metadata::Record,
     store::pins::HoldGuard,
 };
@@ -102,11 +102,11 @@ impl Registry {
     /// The content handle for a push. On a member, the blocks that it fetches or writes belong to
     /// the cluster, so that an interrupted push leaves nothing behind.
     pub fn content_for_push(&self) -> Result<Content> {
-        Ok(self.content.for_purpose(if self.role()?.is_some() {
-            Purpose::Job
+        Ok(if self.role()?.is_some() {
+            self.content.for_cluster().passing_through()
         } else {
-            Purpose::User
-        }))
+            self.content.clone()
+        })
     }
 
     /// The record that a push would have, without its size. Fails if this node may not push.

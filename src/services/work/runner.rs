@@ -36,18 +36,17 @@ use crate::{
             needs::{FEATURE, Feature, Needs},
             spec::{BULK, IN_JOB, NEAR},
             storage,
+            store_usage::StoreUsage,
         },
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{
-        CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Purpose, Throttle,
-    },
+    content::{CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Throttle},
     dag::{
         pb::PbNode,
         {outline::Children, parts::Part},
     },
-    store::pins::{HoldGuard, Owner, OwnerKind},
+    store::pins::{HoldGuard, Owner, OwnerKind, SpareReason},
 };
 
 /// Runs task attempts on this node's content. Cheap to clone.
@@ -354,14 +353,14 @@ impl TaskRunner {
         Ok(())
     }
 
-    /// The content handle for a task. The blocks that it fetches are reclaimed, unless the task
-    /// runs for this node's own user.
+    /// The content handle for a task. The blocks that it adds and fetches are spare, unless the
+    /// task runs for this node's own user.
     fn content_for(&self, spec: &TaskSpec) -> Content {
-        self.content.for_purpose(if spec.cluster == NO_CLUSTER {
-            Purpose::User
+        if spec.cluster == NO_CLUSTER {
+            self.content.clone()
         } else {
-            Purpose::Cluster
-        })
+            self.content.for_cluster()
+        }
     }
 
     /// Suggests the task's author as a source of `cid`, which it may have as an unannounced part of
@@ -623,12 +622,12 @@ impl DataPlane for TaskRunner {
     }
 
     fn declared_size(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
-        let content = self.content.for_purpose(Purpose::Cluster);
+        let content = self.content.for_cluster();
         Box::pin(async move { content.declared_size(cid).await.ok() })
     }
 
     fn size_above(&self, cid: Cid, limit: u64) -> BoxFuture<'static, Option<u64>> {
-        let content = self.content.for_purpose(Purpose::Cluster);
+        let content = self.content.for_cluster();
         Box::pin(async move {
             let _held = content.hold(cid).await.ok()?;
             content.size_above(cid, limit, Counted::All).await.ok()?
@@ -658,8 +657,8 @@ impl DataPlane for TaskRunner {
         let content = self.content.clone();
         let is_unfinished = self.copier.is_unfinished(&cid);
         Box::pin(async move {
-            let is_from_copy =
-                is_unfinished || content.repo().pins().is_leftover(&cid).map_err(storage)?;
+            let reason = content.repo().pins().spare_reason(&cid).map_err(storage)?;
+            let is_from_copy = is_unfinished || reason == Some(SpareReason::Abandoned);
             Ok(is_from_copy && !content.has_all_blocks(&cid).await.map_err(storage)?)
         })
     }
@@ -677,6 +676,10 @@ impl DataPlane for TaskRunner {
     fn fetch_children(&self, cids: Vec<Cid>, limit: Duration) -> BoxFuture<'static, Vec<Children>> {
         let content = self.content.clone();
         Box::pin(async move { content.fetch_children(&cids, limit).await })
+    }
+
+    fn store_usage(&self) -> BoxFuture<'static, Result<StoreUsage, ClusterError>> {
+        Box::pin(copies::store_usage(self.content.clone()))
     }
 
     fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {

@@ -153,7 +153,11 @@ impl Blocks {
             core.index().clear_marks(shard, young);
         }
 
-        core.markers.lock().open = true;
+        let mut markers = core.markers.lock();
+        markers.open = true;
+        markers.has_any_begun = false;
+        drop(markers);
+
         Ok(Collection {
             marker: Marker::new(Arc::clone(&core), false),
             core,
@@ -173,6 +177,7 @@ impl Blocks {
         }
 
         markers.count += 1;
+        markers.has_any_begun = true;
         Some(Marker::new(Arc::clone(core), true))
     }
 }
@@ -459,6 +464,34 @@ impl Collection {
     /// The collection's own marker, which has to walk all roots.
     pub fn marker(&mut self) -> &mut Marker {
         &mut self.marker
+    }
+
+    /// Whether a root that was made during the collection has set marks too.
+    pub fn has_concurrent_marks(&self) -> bool {
+        self.core.markers.lock().has_any_begun
+    }
+
+    /// The bytes of block data on this disk that are marked.
+    pub fn marked_bytes(&self) -> u64 {
+        self.bytes_where(marks::is_marked)
+    }
+
+    /// The bytes of all block data on this disk.
+    pub fn local_bytes(&self) -> u64 {
+        self.bytes_where(|_| true)
+    }
+
+    fn bytes_where(&self, has_marks: fn(u8) -> bool) -> u64 {
+        let mut bytes = 0;
+        for shard in 0..=u8::MAX {
+            let index = self.core.index();
+            for (_, location, marks) in index.shard(shard) {
+                if has_marks(marks) {
+                    bytes += u64::from(location.local_size());
+                }
+            }
+        }
+        bytes
     }
 
     /// Locations of all unreachable blocks, in file order. Call it when all roots are walked.

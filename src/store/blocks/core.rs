@@ -61,6 +61,8 @@ pub(super) struct ConcurrentMarkers {
     pub open: bool,
     /// Markers still running.
     pub count: usize,
+    /// Whether any marker has started during this collection.
+    pub has_any_begun: bool,
 }
 
 /// The state of an open block store.

@@ -1,4 +1,4 @@
-//! The space within the storage limit, and the requests by which puts ask for released blocks to be
+//! The space within the storage limit, and the requests by which puts ask for spare blocks to be
 //! reclaimed.
 
 use std::time::Duration;

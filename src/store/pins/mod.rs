@@ -1,22 +1,26 @@
 //! Pins and holds: the garbage-collection roots of a repo. Start with [`Pins::add`].
 
+mod classes;
 mod events;
+mod expiry;
+mod forgotten;
 mod group_commit;
-mod lists;
 mod owner;
 mod temporary;
 #[cfg(test)]
 mod tests;
+mod uploads;
 
 use std::{ops::Bound, sync::Arc};
 
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+pub use self::classes::{BlockClass, ListedRoot, RootPages, SpareReason};
 pub use self::events::PinEvent;
-pub use self::lists::{ListedRoot, RootList, RootState};
 pub use self::owner::{Hold, Owner, OwnerKind, same_root};
 pub use self::temporary::TemporaryPin;
+pub use self::uploads::Upload;
 use self::{
     group_commit::{GroupCommit, Transaction},
     temporary::TemporaryPins,
@@ -60,11 +64,54 @@ const PINS: &str = "pins";
 const HOLDS: &str = "holds";
 
 /// A row of the table of pins, by CID.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct PinRecord {
     kind: PinKind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<String>,
+    /// See [`PinTerms::is_borrowed`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_borrowed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+}
+
+impl PinRecord {
+    fn new(kind: PinKind, name: Option<String>, terms: PinTerms) -> Self {
+        PinRecord {
+            kind,
+            name,
+            is_borrowed: terms.is_borrowed,
+            expires_ms: terms.expires_ms,
+        }
+    }
+
+    /// This pin after the same root was pinned again as `new`. Neither weakens the other.
+    fn merged(&self, new: PinRecord) -> Self {
+        let name = if new.expires_ms.is_some() {
+            self.name.clone()
+        } else {
+            new.name.or_else(|| self.name.clone())
+        };
+
+        PinRecord {
+            kind: new.kind,
+            name,
+            is_borrowed: self.is_borrowed && new.is_borrowed,
+            expires_ms: self.expires_ms.zip(new.expires_ms).map(|(a, b)| a.max(b)),
+        }
+    }
+}
+
+/// When a pin ends, and what becomes of its content then.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PinTerms {
+    /// Whether the content may be the cluster's. After such a pin it has the [class](BlockClass)
+    /// that it had before. After any other it is the user's, unless it was given to the cluster.
+    pub is_borrowed: bool,
+    /// When [`Pins::remove_expired`] removes the pin.
+    pub expires_ms: Option<u64>,
 }
 
 /// The pins of a repo. Changes are durable on return; concurrent ones share a sync. Cheap to clone.
@@ -73,7 +120,7 @@ pub struct Pins {
     state: Arc<dyn Kv>,
     group: Arc<GroupCommit>,
     temporary: Arc<TemporaryPins>,
-    lists: Arc<lists::Lists>,
+    lists: Arc<classes::Lists>,
 }
 
 impl Pins {
@@ -95,32 +142,49 @@ impl Pins {
         kind: PinKind,
         name: Option<String>,
     ) -> Result<bool, StoreError> {
+        self.add_on_terms(cid, kind, name, PinTerms::default())
+            .await
+    }
+
+    /// As [`Pins::add`]. An expiring pin does not rename or shorten one that exists.
+    #[doc(hidden)]
+    pub async fn add_on_terms(
+        &self,
+        cid: &Cid,
+        kind: PinKind,
+        name: Option<String>,
+        terms: PinTerms,
+    ) -> Result<bool, StoreError> {
         check_name(name.as_deref())?;
 
         let cid = *cid;
         self.add_root(&cid, move |tx| {
-            let old = pin_in(tx, &cid)?;
+            let old = record_in(tx, &cid)?;
+            let mut new = PinRecord::new(kind, name, terms);
             if let Some(old) = &old {
                 if old.kind == PinKind::Recursive && kind == PinKind::Direct {
                     return Err(StoreError::PinnedRecursively {
                         cid: cid.to_string(),
                     });
                 }
-                if old.kind == kind && (name.is_none() || old.name == name) {
-                    return Ok(false);
-                }
+                new = old.merged(new);
+            }
+            if old.as_ref() == Some(&new) {
+                return Ok(false);
             }
 
             if kind == PinKind::Recursive && tx.get(HOLDS, &recovery_key(&cid))?.is_some() {
                 tx.delete(HOLDS, recovery_key(&cid));
             }
-            let name = name.or_else(|| old.and_then(|old| old.name));
-            tx.put(
-                PINS,
-                cid.to_bytes(),
-                cbor::to_vec(&PinRecord { kind, name }),
-            );
-            Ok(true)
+            if !terms.is_borrowed {
+                classes::list_pinned(tx, cid);
+            }
+            if let Some(expires_ms) = new.expires_ms {
+                let key = expiry::expiry_key(expires_ms, &cid.to_bytes());
+                tx.put(expiry::EXPIRIES, key, Vec::new());
+            }
+            tx.put(PINS, cid.to_bytes(), cbor::to_vec(&new));
+            Ok(old.is_none_or(|old| old.kind != new.kind || old.name != new.name))
         })
         .await
     }
@@ -149,40 +213,58 @@ impl Pins {
         cids: Vec<Cid>,
         kind: Option<PinKind>,
     ) -> Result<Option<Cid>, StoreError> {
-        self.group
-            .change(move |tx| {
-                let mut recovered = Vec::new();
-                for cid in &cids {
-                    // A recovery's hold stands in for the recursive pin that the recovery could not
-                    // create.
-                    if kind != Some(PinKind::Direct) && tx.get(HOLDS, &recovery_key(cid))?.is_some()
-                    {
-                        recovered.push(recovery_key(cid));
-                    } else if pin_in(tx, cid)?
-                        .is_none_or(|old| kind.is_some_and(|kind| kind != old.kind))
-                    {
-                        return Ok(Some(*cid));
-                    }
-                }
+        let remove = move |tx: &mut Transaction<'_>| {
+            let mut recovered = Vec::new();
+            let mut removed = Vec::new();
+            for cid in cids {
+                let pin = record_in(tx, &cid)?;
+                let has_pin = pin
+                    .as_ref()
+                    .is_some_and(|pin| kind.is_none_or(|kind| kind == pin.kind));
 
-                recovered.into_iter().for_each(|key| tx.delete(HOLDS, key));
-                for cid in cids {
-                    tx.delete(PINS, cid.to_bytes());
-                    lists::list_unpinned(tx, cid);
+                // A recovery's hold stands in for the recursive pin that the recovery could not
+                // create.
+                if kind != Some(PinKind::Direct) && tx.get(HOLDS, &recovery_key(&cid))?.is_some() {
+                    recovered.push(recovery_key(&cid));
+                } else if !has_pin {
+                    return Ok(Some(cid));
                 }
-                Ok(None)
-            })
-            .await
+                removed.push((cid, pin));
+            }
+
+            recovered.into_iter().for_each(|key| tx.delete(HOLDS, key));
+            for (cid, pin) in removed {
+                tx.delete(PINS, cid.to_bytes());
+                classes::list_unpinned(tx, cid, pin.as_ref());
+            }
+            Ok(None)
+        };
+
+        let unpinned = self.group.change(remove).await?;
+        self.note_ended_hold();
+        Ok(unpinned)
     }
 
     /// Moves or copies (`unpin`: false) the recursive pin of `from`, with its name, to `to`, which
     /// must not be pinned recursively. Nothing changes if both are the same.
     pub async fn update(&self, from: &Cid, to: &Cid, unpin: bool) -> Result<(), StoreError> {
+        self.update_borrowing(from, to, unpin, false).await
+    }
+
+    /// As [`Pins::update`]; see [`PinTerms::is_borrowed`].
+    #[doc(hidden)]
+    pub async fn update_borrowing(
+        &self,
+        from: &Cid,
+        to: &Cid,
+        unpin: bool,
+        is_borrowed: bool,
+    ) -> Result<(), StoreError> {
         let from = *from;
         let to = *to;
         self.add_root(&to, move |tx| {
-            let recursive = |cid: &Cid| -> Result<Option<Pin>, StoreError> {
-                Ok(pin_in(tx, cid)?.filter(|pin| pin.kind == PinKind::Recursive))
+            let recursive = |cid: &Cid| -> Result<Option<PinRecord>, StoreError> {
+                Ok(record_in(tx, cid)?.filter(|pin| pin.kind == PinKind::Recursive))
             };
             let Some(old) = recursive(&from)? else {
                 return Err(StoreError::UpdateFrom {
@@ -198,21 +280,22 @@ impl Pins {
                 });
             }
 
-            tx.put(
-                PINS,
-                to.to_bytes(),
-                cbor::to_vec(&PinRecord {
-                    kind: PinKind::Recursive,
-                    name: old.name,
-                }),
-            );
+            let terms = PinTerms {
+                is_borrowed,
+                expires_ms: None,
+            };
+            let new = PinRecord::new(PinKind::Recursive, old.name.clone(), terms);
+            tx.put(PINS, to.to_bytes(), cbor::to_vec(&new));
             if unpin {
                 tx.delete(PINS, from.to_bytes());
-                lists::list_unpinned(tx, from);
+                classes::list_unpinned(tx, from, Some(&old));
             }
             Ok(())
         })
-        .await
+        .await?;
+
+        self.note_ended_hold();
+        Ok(())
     }
 
     /// Protects `cid` and everything below it from garbage collection while the guard is held. Not
@@ -232,6 +315,15 @@ impl Pins {
             return Ok(None);
         };
         decode_pin(*cid, &bytes).map(Some)
+    }
+
+    /// Whether `cid` has a pin that [is borrowed](PinTerms::is_borrowed).
+    #[doc(hidden)]
+    pub fn is_borrowed(&self, cid: &Cid) -> Result<bool, StoreError> {
+        let Some(bytes) = self.state.get(PINS, &cid.to_bytes())? else {
+            return Ok(false);
+        };
+        Ok(decode_record(&bytes)?.is_borrowed)
     }
 
     /// At most `limit` pins after `after`, ordered by the bytes of their CIDs.
@@ -273,6 +365,7 @@ impl Pins {
         }
 
         let key = hold_key(owner, &cid.to_bytes());
+        let ends_holds = former.is_some();
         self.add_root(cid, move |tx| {
             let is_new = tx.get(HOLDS, &key)?.is_none();
             if let Some(former) = former {
@@ -283,7 +376,12 @@ impl Pins {
             }
             Ok(())
         })
-        .await
+        .await?;
+
+        if ends_holds {
+            self.note_ended_hold();
+        }
+        Ok(())
     }
 
     /// Whether `owner` holds `cid`.
@@ -304,7 +402,9 @@ impl Pins {
     #[doc(hidden)]
     pub async fn release_for(&self, owner: &Owner) -> Result<(), StoreError> {
         let owner = owner.key();
-        self.group.change(move |tx| release_in(tx, &owner)).await
+        self.group.change(move |tx| release_in(tx, &owner)).await?;
+        self.note_ended_hold();
+        Ok(())
     }
 
     /// Replaces the holds of a kind by recursive pins. An existing pin keeps its name.
@@ -406,9 +506,9 @@ pub fn check_name(name: Option<&str>) -> Result<(), StoreError> {
     }
 }
 
-fn pin_in(tx: &Transaction<'_>, cid: &Cid) -> Result<Option<Pin>, StoreError> {
+fn record_in(tx: &Transaction<'_>, cid: &Cid) -> Result<Option<PinRecord>, StoreError> {
     tx.get(PINS, &cid.to_bytes())?
-        .map(|bytes| decode_pin(*cid, &bytes))
+        .map(|bytes| decode_record(&bytes))
         .transpose()
 }
 
@@ -431,8 +531,12 @@ fn hold_key(owner: &str, cid: &[u8]) -> Vec<u8> {
     [owner.as_bytes(), &[0], cid].concat()
 }
 
+fn decode_record(bytes: &[u8]) -> Result<PinRecord, StoreError> {
+    cbor::from_slice(bytes, MAX_RECORD_BYTES).map_err(damaged)
+}
+
 fn decode_pin(cid: Cid, bytes: &[u8]) -> Result<Pin, StoreError> {
-    let record: PinRecord = cbor::from_slice(bytes, MAX_RECORD_BYTES).map_err(damaged)?;
+    let record = decode_record(bytes)?;
     Ok(Pin {
         cid,
         kind: record.kind,
@@ -459,10 +563,8 @@ pub(crate) fn fuzz(row: &[u8]) {
         return;
     };
 
-    let again = cbor::to_vec(&PinRecord {
-        kind: found.kind,
-        name: found.name.clone(),
-    });
+    let record = PinRecord::new(found.kind, found.name.clone(), PinTerms::default());
+    let again = cbor::to_vec(&record);
     assert_eq!(
         decode_pin(Cid::default(), &again).expect("what was written is read"),
         found

@@ -151,14 +151,12 @@ impl<F: Fn(usize) -> Result<(), StoreError> + Send + Sync + 'static> Kv for Gate
 async fn listed_roots_survive_a_failed_commit() {
     let failure = Mutex::new(Some(StoreError::Closed));
     let pins = gated(move |_| failure.lock().take().map_or(Ok(()), Err));
-    pins.list_root(RootList::Own, cid(1), RootState::Normal)
-        .await
-        .unwrap();
+    pins.list_root(BlockClass::User, cid(1)).await.unwrap();
 
     pins.save_lists().await.unwrap_err();
     pins.save_lists().await.unwrap();
 
-    assert!(pins.is_listed(RootList::Own, &cid(1)).unwrap());
+    assert!(pins.is_saved(BlockClass::User, &cid(1)).unwrap());
 }
 
 #[tokio::test]
@@ -508,4 +506,83 @@ async fn a_dropped_caller_keeps_its_temporary_pin_until_the_change_is_durable() 
     };
     assert!(futures::join!(next, open).0.unwrap());
     assert!(pins.get(&cid(1)).unwrap().is_some() && pins.roots_under_way().is_empty());
+}
+
+/// A row as release 0.2.0 stores it.
+#[derive(Serialize)]
+struct ReleasedRow {
+    root: Cid,
+    state: &'static str,
+    since_ms: u64,
+    stamp: u64,
+}
+
+async fn listed(pins: &Pins, class: BlockClass) -> Vec<ListedRoot> {
+    let page = pins.roots(class).next().await.unwrap();
+    page.unwrap_or_default()
+}
+
+#[tokio::test]
+async fn the_lists_and_pins_of_a_release_keep_their_classes() {
+    let rows = [
+        ("own_roots", "normal"),
+        ("inherited_roots", "normal"),
+        ("released_roots", "orphan"),
+        ("released_roots", "leftover"),
+        ("uploads", "proposed"),
+    ];
+    let mut batch = crate::store::Batch::new();
+    for (number, (table, state)) in (0..).zip(rows) {
+        let row = ReleasedRow {
+            root: cid(number),
+            state,
+            since_ms: 1,
+            stamp: 2,
+        };
+        batch.put(table, row.root.to_bytes(), cbor::to_vec(&row));
+    }
+    let pin = std::collections::BTreeMap::from([("kind", "recursive")]);
+    batch.put(PINS, cid(9).to_bytes(), cbor::to_vec(&pin));
+    let pins = pins();
+    let durability = crate::store::Durability::Immediate;
+    pins.state.commit(batch, durability).unwrap();
+
+    assert_eq!(listed(&pins, BlockClass::User).await[0].root, cid(0));
+    assert_eq!(listed(&pins, BlockClass::Held).await[0].root, cid(1));
+    let reasons = [2, 3].map(|number| pins.spare_reason(&cid(number)).unwrap().unwrap());
+    assert_eq!(reasons, [SpareReason::Released, SpareReason::Abandoned]);
+    assert!(!pins.uploads().await.unwrap()[0].is_confirmed());
+
+    let spare = listed(&pins, BlockClass::Spare).await;
+    pins.unlist(BlockClass::Spare, &spare).await.unwrap();
+    assert_eq!(listed(&pins, BlockClass::Spare).await, []);
+
+    pins.remove(&cid(9), None).await.unwrap();
+    assert!(pins.is_saved(BlockClass::User, &cid(9)).unwrap());
+}
+
+#[tokio::test]
+async fn a_pin_expires_unless_it_was_renewed_or_made_for_good() {
+    let pins = pins();
+    let until = |expires_ms| PinTerms {
+        is_borrowed: false,
+        expires_ms,
+    };
+    let times = [
+        [Some(1), Some(2)],
+        [Some(1), Some(u64::MAX)],
+        [Some(1), None],
+        [None, Some(1)],
+    ];
+    for (number, times) in (0..).zip(times) {
+        for time in times {
+            pins.add_on_terms(&cid(number), PinKind::Recursive, None, until(time))
+                .await
+                .unwrap();
+        }
+    }
+
+    pins.remove_expired().await.unwrap();
+    let is_pinned = [0, 1, 2, 3].map(|number| pins.get(&cid(number)).unwrap().is_some());
+    assert_eq!(is_pinned, [false, true, true, true]);
 }

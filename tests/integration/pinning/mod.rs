@@ -3,6 +3,7 @@
 mod backup;
 mod buckets;
 mod catalog;
+mod classes;
 mod clocks;
 mod copies;
 mod groups;

@@ -33,7 +33,7 @@ pub fn disk(daemon: &Daemon) -> u64 {
         .sum()
 }
 
-fn has(daemon: &Daemon, cid: &str) -> bool {
+pub fn has(daemon: &Daemon, cid: &str) -> bool {
     daemon.run(&["--offline", "cat", cid]).status.success()
 }
 
@@ -85,8 +85,10 @@ fn released_copies_and_uploads_go_and_users_content_stays() {
         add(&worker, &bytes[..512 << 10]),
         add(&worker, &bytes[512 << 10..768 << 10]),
     ];
-    let fetched = add(&master, &bytes[768 << 10..1024 << 10]);
+    let outsider = source(&[&worker]);
+    let fetched = add(&outsider, &bytes[768 << 10..1024 << 10]);
     worker.ok(&["cat", &fetched]);
+    add(&master, &bytes[768 << 10..1024 << 10]);
 
     let cid = add(&master, &bytes);
     pin(&master, &cid, 1);
@@ -344,6 +346,8 @@ fn a_copy_that_restored_masters_have_forgotten_stays() {
     master.json_line(&format!("cluster pin rm {known}"));
     until("the removed pin goes", || !has(&worker, &known));
     assert!(has(&worker, &forgotten));
+    let store = super::classes::store(&master, &worker);
+    assert!(store["forgotten_bytes"].as_u64() >= Some(MIB), "{store}");
 }
 
 #[test]

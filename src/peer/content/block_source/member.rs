@@ -16,11 +16,11 @@ use bytes::Bytes;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use super::BlockSource;
+use super::{BlockSource, listing::Origin};
 use crate::{
     base::{Block, Cid, Codec, heavy},
     content::{
-        ContentError, Purpose,
+        Content, ContentError,
         lineage::{Lineage, Place, Unanswered},
     },
     dag,
@@ -48,7 +48,7 @@ pub(super) enum StoragePolicy {
 pub(in crate::content) struct MemberState {
     routing: Routing,
     lineage: Arc<Lineage>,
-    purpose: Purpose,
+    is_for_cluster: bool,
     /// Once a block has passed through, all do: the source's root would not lead to them.
     is_passing_through: AtomicBool,
     has_fetched: AtomicBool,
@@ -57,21 +57,15 @@ pub(in crate::content) struct MemberState {
 }
 
 impl MemberState {
-    /// Returns `None` outside a cluster, and for repairs.
-    pub(in crate::content) fn new(
-        routing: &Routing,
-        lineage: &Arc<Lineage>,
-        purpose: Purpose,
-    ) -> Option<Arc<Self>> {
-        if routing.placements().is_none() || purpose == Purpose::Repair {
-            return None;
-        }
+    /// Returns `None` outside a cluster.
+    pub(in crate::content) fn new(content: &Content) -> Option<Arc<Self>> {
+        let routing = content.routing.as_ref().filter(|_| content.is_member())?;
 
         Some(Arc::new(MemberState {
             routing: routing.clone(),
-            lineage: lineage.clone(),
-            purpose,
-            is_passing_through: AtomicBool::new(purpose == Purpose::Job),
+            lineage: content.lineage.clone(),
+            is_for_cluster: content.is_for_cluster,
+            is_passing_through: AtomicBool::new(content.passes_through),
             has_fetched: AtomicBool::new(false),
             sessions: Mutex::default(),
         }))
@@ -124,7 +118,7 @@ impl BlockSource {
             && Codec::from(cid.codec()) != Codec::Raw;
         let bypasses_store = is_undecided || self.is_passing_through();
         if !bypasses_store {
-            self.release_ahead(cid).await;
+            self.list_ahead(cid).await;
         }
 
         let mut session = self.main_session(exchange).clone();
@@ -156,13 +150,19 @@ impl BlockSource {
             cache.put(Block::verify(*cid, bytes.clone())?).await;
         }
 
+        // A pin's blocks are the cluster's, even if the peer that first had them has sent them.
+        let origin = match place {
+            Ok(Some(_)) => Origin::Cluster,
+            _ => self.origin_of(cid),
+        };
+
         // Another reader may have kept it out of the store.
         if self.reader.is_none() && transit.was_used() && !self.blocks.has(cid).await? {
-            self.release_ahead(cid).await;
-            self.store(cid, &bytes).await?;
+            self.list_ahead(cid).await;
+            self.store(cid, &bytes, origin).await?;
             transit.remove(cid);
         }
-        self.list_root().await;
+        self.list_fetched(cid, origin).await;
         Ok(bytes)
     }
 
@@ -213,7 +213,7 @@ impl BlockSource {
 
         // The last quarter is left to copies and uploads.
         let is_full = capacity.is_some_and(|capacity| self.blocks.free_bytes() < capacity / 4);
-        let is_collected = member.purpose == Purpose::User && self.blocks.collects_garbage();
+        let is_collected = !member.is_for_cluster && self.blocks.collects_garbage();
         if is_large || (self.storage == StoragePolicy::Optional && is_full && !is_collected) {
             member.is_passing_through.store(true, Relaxed);
         }

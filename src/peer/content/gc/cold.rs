@@ -32,10 +32,7 @@ impl Content {
         let choose = move || {
             let _lock = lock;
             let mut collection = content.repo.blocks().collect()?;
-            let walk = MarkWalk {
-                strict: false,
-                ..MarkWalk::strict(&content, collection.marker(), runtime)
-            };
+            let walk = MarkWalk::lenient(&content, collection.marker(), runtime);
             walk.mark_roots(&content, || check_caller(&caller), |_, _| ())?;
             Ok(collection.coldest(bytes, PAGE_SIZE)?)
         };

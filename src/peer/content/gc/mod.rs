@@ -10,7 +10,11 @@ mod jose;
 mod needed;
 mod reclaim;
 #[cfg(test)]
+mod reclaim_tests;
+mod spare;
+#[cfg(test)]
 mod tests;
+mod usage;
 
 use std::{
     cell::Cell,
@@ -19,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use futures::Stream;
+use futures::{Stream, stream::BoxStream};
 use tokio::{
     runtime::Handle,
     sync::{
@@ -33,6 +37,9 @@ pub use self::cold::PinnedBlocks;
 pub(super) use self::needed::SharedNeeds;
 use self::needed::{Clearance, Cleared};
 pub use self::needed::{ClusterNeeds, Unknown};
+pub use self::reclaim::{DueRoots, HoldsVersion, Reclaimed};
+use self::spare::SpareBlocks;
+pub use self::usage::ClassBytes;
 use super::{
     Content, ContentError, PinEntry,
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},
@@ -43,7 +50,7 @@ use crate::{
     store::{
         Pin, PinKind, StoreError,
         blocks::{Collection, MarkStep, Marker, RemovalGeneration, SLICE, TIDY_PERCENT},
-        pins::OwnerKind,
+        pins::{BlockClass, OwnerKind},
     },
 };
 
@@ -79,8 +86,27 @@ impl Content {
     pub fn collect(
         &self,
     ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
+        self.run_collection(false)
+    }
+
+    /// As [`Content::collect`], for a collection that no operator has asked for. A member keeps the
+    /// copies that the masters forgot.
+    #[doc(hidden)]
+    pub fn collect_unattended(&self) -> BoxStream<'static, Result<Cid, ContentError>> {
+        let has_left = matches!(self.repo.pins().history(), Ok(None));
+        self.run_collection(!has_left)
+    }
+
+    fn run_collection(
+        &self,
+        keeps_forgotten: bool,
+    ) -> BoxStream<'static, Result<Cid, ContentError>> {
         let content = self.clone();
         channel_stream(QUEUE_LENGTH, move |sender| async move {
+            if let Err(error) = content.repo.pins().remove_expired().await {
+                warn!(%error, "failed to remove expired pins");
+            }
+
             let lock = Arc::clone(&content.collection_lock).lock_owned().await;
             let runtime = Handle::current();
             let send_time_left = Cell::new(TOTAL_SEND_TIMEOUT);
@@ -89,6 +115,7 @@ impl Content {
                 sender,
                 runtime,
                 send_time_left,
+                keeps_forgotten,
                 _lock: lock,
             };
             crate::base::spawn_blocking(move || run.execute())
@@ -104,21 +131,10 @@ impl Content {
             return Ok(());
         };
 
-        let source = self.source(root).offline();
+        let content = self.offline();
         let runtime = Handle::current();
-        let walk = move || {
-            let mut walk = MarkWalk {
-                marker,
-                source,
-                runtime,
-                strict: false,
-                in_files_tree: false,
-                damaged: None,
-                signed: HashSet::new(),
-            };
-            walk.marker.keep(&root);
-            walk.mark_reachable(|| Ok(()))
-        };
+        let walk =
+            move || MarkWalk::lenient(&content, marker, runtime).mark_dags([root], || Ok(()));
 
         crate::base::spawn_blocking(walk)
             .await
@@ -298,6 +314,14 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         }
     }
 
+    /// A walk that marks what is stored.
+    fn lenient(content: &Content, marker: K, runtime: Handle) -> Self {
+        MarkWalk {
+            strict: false,
+            ..MarkWalk::strict(content, marker, runtime)
+        }
+    }
+
     /// Marks all blocks that roots reach. The roots are read after the collection has begun: later
     /// ones call [`Content::protect`].
     fn mark_roots(
@@ -306,6 +330,20 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         check_cancelled: impl Fn() -> Result<(), ContentError>,
         mut on_marked: impl FnMut(&Marker, Marked),
     ) -> Result<(), ContentError> {
+        // A block is walked only once, so the holds that tolerate no missing block come first.
+        let partial = self.mark_complete_holds(content, &check_cancelled, &mut on_marked)?;
+        self.mark_partial_holds(partial, check_cancelled)?;
+        on_marked(self.marker.as_mut(), Marked::All(RootClass::PartialHolds));
+        Ok(())
+    }
+
+    /// Marks the pins and the holds whose DAGs have to be complete, and returns the other holds.
+    fn mark_complete_holds(
+        &mut self,
+        content: &Content,
+        check_cancelled: impl Fn() -> Result<(), ContentError>,
+        on_marked: &mut impl FnMut(&Marker, Marked),
+    ) -> Result<Vec<(OwnerKind, Cid)>, ContentError> {
         let repo = &content.repo;
         // The other holds are read before and after the pins, so that a root is found that moves
         // between the two.
@@ -332,7 +370,6 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         }
         on_marked(self.marker.as_mut(), Marked::All(RootClass::Pins));
 
-        // A block is walked only once, so the holds that tolerate no missing block come first.
         held.extend(others()?);
         for (_, root) in held.iter().filter(|(kind, _)| kind.is_complete()) {
             self.marker.as_mut().keep(root);
@@ -340,15 +377,48 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         }
         on_marked(self.marker.as_mut(), Marked::All(RootClass::CompleteHolds));
 
-        self.strict = false;
         held.retain(|(kind, _)| !kind.is_complete());
+        Ok(held)
+    }
+
+    /// Marks holds whose DAGs may have missing blocks.
+    fn mark_partial_holds(
+        &mut self,
+        mut held: Vec<(OwnerKind, Cid)>,
+        check_cancelled: impl Fn() -> Result<(), ContentError>,
+    ) -> Result<(), ContentError> {
+        self.strict = false;
         held.order_by_key(|(kind, _)| kind.is_transient());
         for (kind, root) in held {
             self.in_files_tree = !kind.is_transient();
+            self.mark_dags([root], &check_cancelled)?;
+        }
+        Ok(())
+    }
+
+    /// Marks the listed roots of a class.
+    fn mark_class(
+        &mut self,
+        content: &Content,
+        class: BlockClass,
+        check_cancelled: impl Fn() -> Result<(), ContentError>,
+    ) -> Result<(), ContentError> {
+        let mut pages = content.repo.pins().roots(class);
+        while let Some(page) = self.runtime.block_on(pages.next())? {
+            self.mark_dags(page.iter().map(|row| row.root), &check_cancelled)?;
+        }
+        Ok(())
+    }
+
+    fn mark_dags(
+        &mut self,
+        roots: impl IntoIterator<Item = Cid>,
+        check_cancelled: impl Fn() -> Result<(), ContentError>,
+    ) -> Result<(), ContentError> {
+        for root in roots {
             self.marker.as_mut().keep(&root);
             self.mark_reachable(&check_cancelled)?;
         }
-        on_marked(self.marker.as_mut(), Marked::All(RootClass::PartialHolds));
         Ok(())
     }
 
@@ -436,6 +506,7 @@ struct CollectionRun {
     runtime: Handle,
     /// The rest of [`TOTAL_SEND_TIMEOUT`].
     send_time_left: Cell<Duration>,
+    keeps_forgotten: bool,
     _lock: OwnedMutexGuard<()>,
 }
 
@@ -451,6 +522,14 @@ impl CollectionRun {
                 matches!(marked, Marked::All(RootClass::CompleteHolds)) && marker.lacks_leaves
         };
         walk.mark_roots(&self.content, || self.check_cancelled(), on_marked)?;
+        if self.keeps_forgotten {
+            MarkWalk::lenient(&self.content, collection.marker(), self.runtime.clone())
+                .mark_class(&self.content, BlockClass::Held, || self.check_cancelled())?;
+        }
+        if let Err(error) = self.list_users_pins(collection.marker()) {
+            // A full disk must not stop a collection.
+            warn!(%error, "failed to record the pins inside collected content");
+        }
 
         let (cleared, failure) = self.ask_cluster(&mut collection)?;
         let removed = {
@@ -461,6 +540,28 @@ impl CollectionRun {
 
         self.free_space(removed, pins_lack_blocks)?;
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Lists the borrowed pins that lie inside the user's garbage as the user's. After the sweep
+    /// nothing else would show whose content they have.
+    fn list_users_pins(&self, marker: &Marker) -> Result<(), ContentError> {
+        let pins = self.content.repo.pins();
+        if Clearance::new(&self.content, &self.runtime).is_none() {
+            return Ok(());
+        }
+
+        self.runtime.block_on(async {
+            let mut pages = pins.roots(BlockClass::User);
+            while let Some(page) = pages.next().await? {
+                let roots = page.iter().map(|row| row.root);
+                let garbage =
+                    SpareBlocks::below(&self.content, marker, roots, || self.check_cancelled());
+                for root in garbage.await?.borrowed {
+                    pins.list_root(BlockClass::User, root).await?;
+                }
+            }
+            Ok(pins.save_lists().await?)
+        })
     }
 
     /// On a member, asks which of the unreachable blocks may be removed. Also returns the error

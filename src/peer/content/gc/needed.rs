@@ -17,7 +17,7 @@ use crate::{
     base::{Cid, Kind},
     content::{Content, ContentError, links::is_invalid_block},
     dag::outline::Fingerprint,
-    store::{blocks::Collection, pins::RootList},
+    store::{blocks::Collection, pins::BlockClass},
 };
 
 /// What a deletion has to know of the node's cluster.
@@ -156,15 +156,9 @@ impl<'a> Clearance<'a> {
 
     /// Marks all that the cluster has brought or was given.
     fn mark_cluster_content(&self, collection: &mut Collection) -> Result<(), ContentError> {
-        let mut walk = MarkWalk::strict(self.content, collection.marker(), self.runtime.clone());
-        walk.strict = false;
-
-        let pins = self.content.repo.pins();
-        for list in [RootList::Released, RootList::Inherited] {
-            for row in self.runtime.block_on(pins.listed(list))? {
-                walk.marker.keep(&row.root);
-                walk.mark_reachable(|| Ok(()))?;
-            }
+        let mut walk = MarkWalk::lenient(self.content, collection.marker(), self.runtime.clone());
+        for class in [BlockClass::Spare, BlockClass::Held] {
+            walk.mark_class(self.content, class, || Ok(()))?;
         }
         Ok(())
     }

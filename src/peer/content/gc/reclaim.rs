@@ -1,12 +1,7 @@
-//! Reclaiming: a collection that removes only blocks below released roots. Start with
-//! [`Content::reclaim`].
-//!
-//! Beside the holds it marks users' own roots, inherited roots, the released roots that are not
-//! due, and everything that any other stored block links to. A member then asks which of the rest
-//! are [`needed`](super::needed).
+//! Reclaiming: a collection that removes only [spare](BlockClass::Spare) blocks. Start with
+//! [`Sweep::reclaim`], which has all reasons for which a block stays.
 
 use std::{
-    cell::Cell,
     collections::{HashMap, HashSet},
     sync::Arc,
     time::Duration,
@@ -14,17 +9,17 @@ use std::{
 
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{Clearance, MarkWalk, Marked, NEAR_LIMIT_PERCENT, RootClass, check_caller};
+use super::{
+    Clearance, MarkWalk, NEAR_LIMIT_PERCENT, check_caller,
+    spare::{Fate, SpareBlock, SpareBlocks},
+};
 use crate::{
     base::{Cid, Codec, spawn_blocking, time},
-    content::{
-        CidSet, Content, ContentError, by_hash,
-        links::{StoredBlocks, is_invalid_block},
-    },
-    dag::{outline::Fingerprint, parts::is_manifest},
+    content::{CidSet, Content, ContentError, by_hash},
+    dag::outline::Fingerprint,
     store::{
         blocks::{Collection, Marker, TIDY_PERCENT},
-        pins::{ListedRoot, RootList, RootState},
+        pins::{BlockClass, ListedRoot, OwnerKind},
     },
 };
 
@@ -34,10 +29,24 @@ const SWEEP_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// percent.
 const FULL_PERCENT: u8 = 1;
 
+/// The spare roots that one sweep may take.
+pub struct DueRoots {
+    /// In the order in which they go.
+    pub rows: Vec<ListedRoot>,
+    /// Those whose copy did not fit here, and that no member is copying.
+    pub abandoned: HashSet<Cid>,
+    /// The sweep ends with the root that brings it to this many bytes.
+    pub goal_bytes: u64,
+}
+
 #[derive(Default)]
 pub struct Reclaimed {
     /// The number of removed blocks.
     pub blocks: usize,
+    /// Whether the sweep has ended at its goal, and left blocks that it could have removed.
+    pub has_more: bool,
+    /// Whether another sweep of these roots is useless while the [`HoldsVersion`] stays the same.
+    pub is_final: bool,
     /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a
     /// pack may have.
     pub frees_packs: bool,
@@ -45,30 +54,48 @@ pub struct Reclaimed {
     pub waited: Duration,
 }
 
+/// Changes when a pin, a stored hold or a root of the user ends, and with the files tree.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct HoldsVersion {
+    ended: u64,
+    files: Cid,
+    durable_files: Option<Cid>,
+}
+
 impl Content {
-    /// Removes the blocks that only the `due` released roots reach, and that no pin needs.
-    /// `abandoned` has those of them whose copy did not fit here, and that no member is copying.
+    /// Removes the blocks that only the `due` roots reach, and that no pin needs.
     #[doc(hidden)]
-    pub async fn reclaim(
+    pub async fn reclaim(&self, due: DueRoots) -> Result<Reclaimed, ContentError> {
+        self.with_sweep(move |sweep| sweep.reclaim(&due)).await
+    }
+
+    #[doc(hidden)]
+    pub fn holds_version(&self) -> Result<HoldsVersion, ContentError> {
+        Ok(HoldsVersion {
+            ended: self.repo.pins().ended_holds(),
+            files: self.files().root()?,
+            durable_files: self.repo.files_root()?,
+        })
+    }
+
+    /// Calls `run` on a blocking thread, once no other collection is running.
+    pub(super) async fn with_sweep<T: Send + 'static>(
         &self,
-        due: Vec<ListedRoot>,
-        abandoned: HashSet<Cid>,
-    ) -> Result<Reclaimed, ContentError> {
+        run: impl FnOnce(&Sweep) -> Result<T, ContentError> + Send + 'static,
+    ) -> Result<T, ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let (caller, _waiting) = oneshot::channel();
-        let run = ReclaimRun {
+        let sweep = Sweep {
             content: self.offline(),
             runtime: Handle::current(),
             caller,
-            abandoned,
-            waited: Cell::default(),
         };
 
-        let reclaiming = spawn_blocking(move || {
+        let running = spawn_blocking(move || {
             let _lock = lock;
-            run.execute(due)
+            run(&sweep)
         });
-        reclaiming.await.map_err(ContentError::joined)?
+        running.await.map_err(ContentError::joined)?
     }
 
     /// Frees the disk space of removed blocks, compacting more aggressively while fewer than
@@ -105,111 +132,177 @@ impl Content {
         Ok(archive.reclaim().await?)
     }
 
-    /// Unlists the roots whose blocks are gone.
+    /// Unlists all roots whose blocks are gone.
     pub(super) async fn prune_lists(&self) -> Result<(), ContentError> {
-        for list in [RootList::Own, RootList::Released, RootList::Inherited] {
-            let mut stale = Vec::new();
-            for row in self.repo.pins().listed(list).await? {
-                let is_inline_leaf =
-                    row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
-                let has_record = self.repo.blocks().is_archived(&row.root)
-                    || self.repo.blocks().has(&row.root).await?;
-                if is_inline_leaf || !has_record {
-                    stale.push(row);
-                }
+        for class in [BlockClass::User, BlockClass::Spare, BlockClass::Held] {
+            let mut pages = self.repo.pins().roots(class);
+            while let Some(page) = pages.next().await? {
+                self.prune(class, &page).await?;
             }
-            self.repo.pins().unlist(list, &stale).await?;
         }
         Ok(())
     }
+
+    /// Unlists those of the roots whose blocks are gone.
+    async fn prune(&self, class: BlockClass, rows: &[ListedRoot]) -> Result<(), ContentError> {
+        let blocks = self.repo.blocks();
+
+        let mut stale = Vec::new();
+        for row in rows {
+            let is_inline_leaf =
+                row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
+            let has_record = blocks.is_archived(&row.root) || blocks.has(&row.root).await?;
+            if is_inline_leaf || !has_record {
+                stale.push(*row);
+            }
+        }
+        Ok(self.repo.pins().unlist(class, &stale).await?)
+    }
 }
 
-struct ReclaimRun {
-    content: Content,
-    runtime: Handle,
+/// One pass over the classes of the stored blocks, on a blocking thread.
+pub(super) struct Sweep {
+    pub content: Content,
+    pub runtime: Handle,
     /// Closed when the caller drops its future.
     caller: oneshot::Sender<()>,
-    abandoned: HashSet<Cid>,
-    waited: Cell<Duration>,
 }
 
-impl ReclaimRun {
-    fn execute(&self, due: Vec<ListedRoot>) -> Result<Reclaimed, ContentError> {
-        let repo = &self.content.repo;
-        let archived = repo.blocks().archived().blocks;
-        let mut collection = repo.blocks().collect()?;
+impl Sweep {
+    fn reclaim(&self, due: &DueRoots) -> Result<Reclaimed, ContentError> {
+        let blocks = self.content.repo.blocks();
+        let archived = blocks.archived().blocks;
+        let mut collection = blocks.collect()?;
+        let mut reclaimed = Reclaimed::default();
 
-        let had_operations = !repo.pins().roots_under_way().is_empty();
-        let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
-        let mut holds_lack_blocks = false;
-        let on_marked = |marker: &Marker, marked| {
-            holds_lack_blocks |=
-                matches!(marked, Marked::All(RootClass::CompleteHolds)) && marker.lacks_leaves
-        };
-        walk.mark_roots(&self.content, || self.check_cancelled(), on_marked)?;
+        // Blocks below pins and complete holds stay. The last root to go is walked first, so that
+        // it gets the blocks that it shares.
+        let mut walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
+        let partial_holds =
+            walk.mark_complete_holds(&self.content, || self.check_cancelled(), &mut |_, _| ())?;
+        drop(walk);
+        let holds_lack_blocks = collection.marker().lacks_leaves;
+        let mut spare = self.walk(&mut collection, due.rows.iter().rev().map(|row| row.root))?;
 
-        // After the holds, so that a root that is released in between is in one of the two.
-        let due = self.mark_listed(&mut collection, due)?;
-        let has_unlisted_roots = had_operations || !repo.pins().roots_under_way().is_empty();
-
-        let (kept, unkept): (Vec<_>, Vec<_>) = due
+        // The other holds, such as the files tree, list nothing when they end.
+        let (operations, lasting): (Vec<_>, Vec<_>) = partial_holds
             .into_iter()
-            .partition(|row| collection.marker().keeps_all_below(&row.root));
-        let candidates = self
-            .runtime
-            .block_on(self.unmarked_below(&mut collection, &unkept))?;
-        let spared = if has_unlisted_roots {
-            self.runtime
-                .block_on(self.manifests_above_marks(&mut collection, &unkept))?
-        } else {
-            CidSet::default()
-        };
-        let removed = if candidates.is_empty() {
-            0
-        } else {
-            self.sweep(&mut collection, &unkept, candidates, &spared)?
-        };
+            .partition(|(kind, _)| *kind == OwnerKind::Operation);
+        self.wait_for_holds(&mut collection, lasting, &mut spare)?;
+        let is_in_use = self.wait_for_holds(&mut collection, operations, &mut spare)?;
+
+        // The user's blocks stay, as do forgotten copies and the spare roots that are not due.
+        if spare.going().next().is_some() {
+            self.mark_lists(&mut collection, &due.rows)?;
+            self.mark_unlisted(&mut collection, &spare)?;
+        }
+        if collection.has_concurrent_marks() {
+            // Any mark may be that of an operation that has begun meanwhile.
+            spare.change_fate(Fate::Waits, |block| {
+                block.links_to_marked || collection.marker().keeps(&block.cid)
+            });
+        }
+        spare.change_fate(Fate::Stays, |block| collection.marker().keeps(&block.cid));
+
+        // A running addition may rely on young blocks, and a pin without a copy on any.
+        let is_young = spare.change_fate(Fate::Waits, |block| collection.is_only_young(&block.cid));
+        let began = time::now();
+        let is_needed = self.wait_for_pins(&mut collection, due, &mut spare)?;
+        reclaimed.waited = time::now().saturating_duration_since(began);
+
+        spare.keep_paths_to_waiting();
+        let is_cut_short = spare.keep_beyond(due.goal_bytes);
+        spare.mark_kept(collection.marker());
+        let going = spare.going().count();
+        reclaimed.blocks = self.remove(&collection, &spare)?;
         drop(collection);
-
-        // A root that is still reachable stays listed, as the hold on it may be short-lived. A
-        // reachable orphan has become a part of other content.
-        let adopted: Vec<_> = kept
-            .into_iter()
-            .filter(|row| row.state == RootState::Orphan)
-            .collect();
 
         self.runtime.block_on(async {
             // Otherwise a crash could bring back blocks that no row leads to.
-            repo.blocks().sync().await?;
-            repo.pins().unlist(RootList::Released, &adopted).await?;
-            self.content.prune_lists().await
+            blocks.sync().await?;
+            self.content.prune(BlockClass::Spare, &due.rows).await
         })?;
-        Ok(Reclaimed {
-            blocks: removed,
-            frees_packs: !holds_lack_blocks && repo.blocks().archived().blocks < archived,
-            waited: self.waited.get(),
-        })
+
+        let is_unfinished = is_in_use || is_young || is_needed || reclaimed.blocks < going;
+        reclaimed.is_final = !is_unfinished && !is_cut_short;
+        reclaimed.has_more = is_cut_short && reclaimed.blocks > 0;
+        reclaimed.frees_packs = !holds_lack_blocks && blocks.archived().blocks < archived;
+        Ok(reclaimed)
     }
 
-    /// Marks all listed roots, except the `due` rows that have not changed, which it returns.
-    fn mark_listed(
+    /// The blocks below `roots` that are not marked yet.
+    pub fn walk(
         &self,
         collection: &mut Collection,
-        due: Vec<ListedRoot>,
-    ) -> Result<Vec<ListedRoot>, ContentError> {
-        let listed = |list| self.runtime.block_on(self.content.repo.pins().listed(list));
-        let due: HashMap<Cid, ListedRoot> = due.into_iter().map(|row| (row.root, row)).collect();
+        roots: impl IntoIterator<Item = Cid>,
+    ) -> Result<SpareBlocks, ContentError> {
+        let check_cancelled = || self.check_cancelled();
+        let walking =
+            SpareBlocks::below(&self.content, collection.marker(), roots, check_cancelled);
+        self.runtime.block_on(walking)
+    }
 
-        // Own roots come first: a hand-over moves its root from there to the released ones.
-        let mut kept = listed(RootList::Own)?;
-        let (unchanged, others): (Vec<_>, Vec<_>) = listed(RootList::Released)?
-            .into_iter()
-            .partition(|row| due.get(&row.root) == Some(row));
-        kept.extend(others);
-        kept.extend(listed(RootList::Inherited)?);
+    /// Marks partial holds, and lets their blocks wait. Returns whether there are any.
+    fn wait_for_holds(
+        &self,
+        collection: &mut Collection,
+        holds: Vec<(OwnerKind, Cid)>,
+        spare: &mut SpareBlocks,
+    ) -> Result<bool, ContentError> {
+        self.lenient_walk(collection)
+            .mark_partial_holds(holds, || self.check_cancelled())?;
+        Ok(spare.change_fate(Fate::Waits, |block| collection.marker().keeps(&block.cid)))
+    }
 
-        self.mark(collection, kept.into_iter().map(|row| row.root))?;
-        Ok(unchanged)
+    /// Marks all listed roots, except the `due` rows that have not changed. Call it after the holds
+    /// are read, so that a root that is released in between is in one of the two.
+    fn mark_lists(
+        &self,
+        collection: &mut Collection,
+        due: &[ListedRoot],
+    ) -> Result<(), ContentError> {
+        // The user's roots come first: a hand-over moves its root from there to the spare ones.
+        self.mark_class(collection, BlockClass::User)?;
+
+        let mut changed: HashMap<Cid, &ListedRoot> =
+            due.iter().map(|row| (row.root, row)).collect();
+        let mut pages = self.content.repo.pins().roots(BlockClass::Spare);
+        while let Some(page) = self.runtime.block_on(pages.next())? {
+            let not_due = page
+                .iter()
+                .filter(|row| changed.remove(&row.root) != Some(*row));
+            self.mark(collection, not_due.map(|row| row.root))?;
+        }
+
+        // These have lost their rows to a new hold.
+        self.mark(collection, changed.into_keys())?;
+        self.mark_class(collection, BlockClass::Held)
+    }
+
+    /// Marks the listed roots of a class.
+    pub fn mark_class(
+        &self,
+        collection: &mut Collection,
+        class: BlockClass,
+    ) -> Result<(), ContentError> {
+        self.lenient_walk(collection)
+            .mark_class(&self.content, class, || self.check_cancelled())
+    }
+
+    /// Marks all that unmarked blocks outside `spare` link to. Those blocks are the user's, such as
+    /// the content of releases that listed no roots.
+    pub fn mark_unlisted(
+        &self,
+        collection: &mut Collection,
+        spare: &SpareBlocks,
+    ) -> Result<(), ContentError> {
+        let mut listed = CidSet::default();
+        for block in &spare.blocks {
+            listed.insert(&by_hash(&block.cid));
+        }
+
+        let unlisted = collection.unmarked_branches(|cid| !listed.contains(&by_hash(cid)))?;
+        self.mark(collection, unlisted)
     }
 
     /// Marks the stored blocks of these DAGs.
@@ -218,98 +311,82 @@ impl ReclaimRun {
         collection: &mut Collection,
         roots: impl IntoIterator<Item = Cid>,
     ) -> Result<(), ContentError> {
-        let mut walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
-        walk.strict = false;
-
-        for root in roots {
-            walk.marker.keep(&root);
-            walk.mark_reachable(|| self.check_cancelled())?;
-        }
-        Ok(())
+        self.lenient_walk(collection)
+            .mark_dags(roots, || self.check_cancelled())
     }
 
-    /// The stored blocks of these DAGs that are not marked, each after a block that links to it.
-    async fn unmarked_below(
-        &self,
-        collection: &mut Collection,
-        rows: &[ListedRoot],
-    ) -> Result<Vec<Cid>, ContentError> {
-        let mut found = Vec::new();
-        let mut walk = StoredBlocks::new(&self.content)
-            .through_broken()
-            .ignoring(is_invalid_block);
-        for row in rows {
-            walk.add_root(row.root);
-        }
-
-        while let Some(block) = walk.next().await? {
-            self.check_cancelled()?;
-            let is_stored = block.size.is_some() && block.cid.hash().code() != 0;
-            if is_stored && !collection.marker().keeps(&block.cid) {
-                found.push(block.cid);
-            }
-        }
-        Ok(found)
+    fn lenient_walk<'a>(&self, collection: &'a mut Collection) -> MarkWalk<&'a mut Marker> {
+        MarkWalk::lenient(&self.content, collection.marker(), self.runtime.clone())
     }
 
-    /// The manifests of released parts whose content is still kept. The node above a part does not
-    /// link to its manifest, and may keep that content only for now. Then the manifest's row is all
-    /// that leads to it.
-    async fn manifests_above_marks(
+    /// Lets the blocks wait that a pin without a complete copy needs (ADR 57); all of them if the
+    /// leader does not answer. Returns whether there are any.
+    fn wait_for_pins(
         &self,
         collection: &mut Collection,
-        rows: &[ListedRoot],
+        due: &DueRoots,
+        spare: &mut SpareBlocks,
+    ) -> Result<bool, ContentError> {
+        let clearance = Clearance::new(&self.content, &self.runtime);
+        let Some(clearance) = clearance.filter(|_| spare.going().next().is_some()) else {
+            return Ok(false);
+        };
+
+        let exempt = self.leaves_of_abandoned(collection, due, spare)?;
+        let asked = spare
+            .going()
+            .filter(|block| !exempt.contains(&block.cid))
+            .map(|block| Fingerprint::of(&block.cid))
+            .collect();
+        let cleared = clearance.ask(collection, asked)?;
+
+        let is_needed = |block: &SpareBlock| {
+            let may_go = cleared.allows(&block.cid) || exempt.contains(&block.cid);
+            cleared.unanswered.is_some() || !may_go || collection.marker().keeps(&block.cid)
+        };
+        Ok(spare.change_fate(Fate::Waits, is_needed))
+    }
+
+    /// The leaves that only abandoned copies have brought. They are removed although their pin has
+    /// no copy: a member that has sent them keeps its own, and otherwise a pin that fits nowhere
+    /// would fill every disk.
+    fn leaves_of_abandoned(
+        &self,
+        collection: &mut Collection,
+        due: &DueRoots,
+        spare: &SpareBlocks,
     ) -> Result<CidSet, ContentError> {
-        let mut manifests = CidSet::default();
-        for row in rows.iter().filter(|row| is_manifest(&row.root)) {
-            let links = self
-                .content
-                .repo
-                .blocks()
-                .links(&row.root)
-                .await?
-                .unwrap_or_default();
-            if links.iter().any(|link| collection.marker().keeps(link)) {
-                manifests.insert(&row.root);
+        let mut leaves = CidSet::default();
+        if due.abandoned.is_empty() {
+            return Ok(leaves);
+        }
+
+        let roots = due.rows.iter().map(|row| row.root);
+        let others = self.walk(
+            collection,
+            roots.filter(|root| !due.abandoned.contains(root)),
+        )?;
+        let of_others: HashSet<Fingerprint> = others
+            .blocks
+            .iter()
+            .map(|block| Fingerprint::of(&block.cid))
+            .collect();
+
+        for block in spare.going() {
+            if block.is_leaf && !of_others.contains(&Fingerprint::of(&block.cid)) {
+                leaves.insert(&block.cid);
             }
         }
-        Ok(manifests)
+        Ok(leaves)
     }
 
-    /// Removes the candidates that are neither spared nor linked from other content, and returns
-    /// their number.
-    fn sweep(
-        &self,
-        collection: &mut Collection,
-        rows: &[ListedRoot],
-        mut candidates: Vec<Cid>,
-        spared: &CidSet,
-    ) -> Result<usize, ContentError> {
-        // Unlisted content, such as that of earlier releases, keeps the blocks that it shares.
-        let mut released = CidSet::default();
-        for cid in &candidates {
-            released.insert(&by_hash(cid));
+    /// Removes the going blocks, and returns their number.
+    fn remove(&self, collection: &Collection, spare: &SpareBlocks) -> Result<usize, ContentError> {
+        // From the leaves up, so that after a crash the listed roots lead to the rest.
+        let going: Vec<Cid> = spare.going().rev().map(|block| block.cid).collect();
+        if going.is_empty() {
+            return Ok(0);
         }
-        let others = collection.unmarked_branches(|cid| !released.contains(&by_hash(cid)))?;
-        self.mark(collection, others)?;
-
-        candidates.retain(|cid| !spared.contains(cid) && !collection.marker().keeps(cid));
-        self.retain_unneeded(collection, rows, &mut candidates)?;
-
-        // A running addition protects young blocks, but not the blocks that lead to them.
-        let pins = self.content.repo.pins();
-        self.runtime.block_on(async {
-            for cid in candidates
-                .iter()
-                .filter(|cid| collection.is_only_young(cid))
-            {
-                if !pins.is_listed(RootList::Released, cid)? {
-                    pins.list_root(RootList::Released, *cid, RootState::Orphan)
-                        .await?;
-                }
-            }
-            pins.save_lists().await
-        })?;
 
         let locking = async {
             tokio::time::timeout(SWEEP_LOCK_TIMEOUT, self.content.sweep_lock.write()).await
@@ -319,71 +396,10 @@ impl ReclaimRun {
         };
         self.check_cancelled()?;
 
-        // From the leaves up, so that after a crash the listed roots lead to the rest.
-        candidates.reverse();
-        Ok(collection.remove_these(&candidates)?.len())
+        Ok(collection.remove_these(&going)?.len())
     }
 
-    /// Takes the blocks that the cluster needs out of the `candidates` below `rows`.
-    fn retain_unneeded(
-        &self,
-        collection: &mut Collection,
-        rows: &[ListedRoot],
-        candidates: &mut Vec<Cid>,
-    ) -> Result<(), ContentError> {
-        let Some(clearance) = Clearance::new(&self.content, &self.runtime) else {
-            return Ok(());
-        };
-
-        let exempt = self.leaves_of_abandoned(&clearance, collection, rows, candidates)?;
-        let asked = candidates
-            .iter()
-            .filter(|cid| !exempt.contains(cid))
-            .map(Fingerprint::of)
-            .collect();
-
-        let began = time::now();
-        let cleared = clearance.ask(collection, asked)?;
-        self.waited
-            .set(time::now().saturating_duration_since(began));
-
-        if cleared.unanswered.is_some() {
-            candidates.clear();
-        }
-        candidates.retain(|cid| cleared.allows(cid) || exempt.contains(cid));
-        Ok(())
-    }
-
-    /// The leaves that only abandoned copies have brought. They are removed although their pin has
-    /// no copy: a member that has sent them keeps its own, and otherwise a pin that fits nowhere
-    /// would fill every disk.
-    fn leaves_of_abandoned(
-        &self,
-        clearance: &Clearance<'_>,
-        collection: &mut Collection,
-        rows: &[ListedRoot],
-        candidates: &[Cid],
-    ) -> Result<CidSet, ContentError> {
-        let mut leaves = CidSet::default();
-        let mut others = rows.to_vec();
-        others.retain(|row| !self.abandoned.contains(&row.root));
-        if others.len() == rows.len() {
-            return Ok(leaves);
-        }
-
-        let of_others = self
-            .runtime
-            .block_on(self.unmarked_below(collection, &others))?;
-        let of_others: HashSet<Fingerprint> = of_others.iter().map(Fingerprint::of).collect();
-        for cid in candidates {
-            if !of_others.contains(&Fingerprint::of(cid)) && clearance.links(cid)?.is_empty() {
-                leaves.insert(cid);
-            }
-        }
-        Ok(leaves)
-    }
-
-    fn check_cancelled(&self) -> Result<(), ContentError> {
+    pub fn check_cancelled(&self) -> Result<(), ContentError> {
         check_caller(&self.caller)
     }
 }

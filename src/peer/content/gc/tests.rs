@@ -563,6 +563,7 @@ async fn a_collection_goes_on_without_a_reader_that_pauses() {
         sender,
         runtime: tokio::runtime::Handle::current(),
         send_time_left: TOTAL_SEND_TIMEOUT.into(),
+        keeps_forgotten: false,
         _lock: fixture.content.collection_lock.clone().lock_owned().await,
     };
 
@@ -725,7 +726,7 @@ async fn block_rm_refuses_blocks_below_a_hold() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_a_job_is_listed_durably_when_it_is_stored() {
     let Fixture { content, _dir } = fixture();
-    let for_job = content.for_purpose(Purpose::Job);
+    let for_job = content.for_cluster();
 
     let (directory, _) = for_job
         .put_directory(&[], &ImportParams::default())
@@ -735,7 +736,7 @@ async fn a_directory_of_a_job_is_listed_durably_when_it_is_stored() {
         content
             .repo()
             .pins()
-            .is_listed(crate::store::pins::RootList::Released, &directory)
+            .is_saved(crate::store::pins::BlockClass::Spare, &directory)
             .unwrap()
     );
 }

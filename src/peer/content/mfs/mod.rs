@@ -254,12 +254,15 @@ impl Mfs {
         let root = tree.root();
         let measured = std::mem::take(&mut tree.measured);
         let blocks = self.content.repo.blocks();
+        let new_blocks = tree.blocks();
+        let directories: Vec<Cid> = new_blocks.iter().map(|new| *new.block.cid()).collect();
         // Both ignore the storage limit.
         if only_removes {
-            blocks.put_replacements(tree.blocks()).await?;
+            blocks.put_replacements(new_blocks).await?;
         } else {
-            blocks.put_needed(tree.blocks()).await?;
+            blocks.put_needed(new_blocks).await?;
         }
+        self.content.list_directories(&directories).await?;
 
         let state = self.state().clone();
         {

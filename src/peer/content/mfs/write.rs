@@ -132,6 +132,9 @@ impl Mfs {
         let cid = *file.block.cid();
         batch.put(file).await?;
         batch.flush().await?;
+        if self.content.is_member() {
+            self.content.without_syncs().list_added(&[cid]).await?;
+        }
 
         self.change(flush, |mut tx| async move {
             if options.parents {

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use super::{Follow, open};
 use crate::{
     base::Cid,
-    content::{Content, ContentError, PinProgress, Purpose, pins::fetch_all},
+    content::{Content, ContentError, PinProgress, pins::fetch_all},
 };
 
 /// Maximum declared bytes of the DAGs that are fetched at once. The bytes are wasted if their
@@ -83,7 +83,7 @@ impl Content {
         if missing == 0 || missing > BUDGET_BYTES.into() {
             return Ok(());
         }
-        if self.purpose == Purpose::User && Box::pin(self.is_in_spread_pin(root)).await {
+        if !self.is_for_cluster && Box::pin(self.is_in_spread_pin(root)).await {
             return Ok(());
         }
 

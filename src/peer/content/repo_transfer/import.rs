@@ -16,7 +16,10 @@ use crate::{
         mfs::{CpOptions, FilesPath, Mfs},
     },
     dag::{self, DagError},
-    store::{Pin, PinKind, StoreError},
+    store::{
+        Pin, PinKind, StoreError,
+        pins::{BlockClass, Owner, OwnerKind, PinTerms},
+    },
 };
 
 /// Concurrent block requests.
@@ -188,7 +191,20 @@ impl Importer {
             let pin_store = pin_store.clone();
             let content = self.content.clone();
             async move {
-                match pin_store.add(&pin.cid, pin.kind, pin.name).await {
+                // The copies of another member stay the cluster's content on this one.
+                let is_copy = pin.name == Owner::new(OwnerKind::ClusterCopy, "").pin_name();
+                let terms = PinTerms {
+                    is_borrowed: is_copy && pin_store.history()?.is_some(),
+                    expires_ms: None,
+                };
+                if terms.is_borrowed {
+                    pin_store.list_root(BlockClass::Spare, pin.cid).await?;
+                }
+
+                match pin_store
+                    .add_on_terms(&pin.cid, pin.kind, pin.name, terms)
+                    .await
+                {
                     // Another caller has pinned it recursively meanwhile, which includes this pin.
                     Ok(_) | Err(StoreError::PinnedRecursively { .. }) => {
                         content.announce(&pin.cid).await
@@ -202,6 +218,7 @@ impl Importer {
         while added.try_next().await?.is_some() {
             self.counts.0.pins_brought.fetch_add(1, Ordering::Relaxed);
         }
+        pin_store.save_lists().await?;
 
         for (pin, failure) in incomplete.into_iter().chain(unrepaired) {
             let reason = format!("block {}: {}", failure.cid, failure.reason);

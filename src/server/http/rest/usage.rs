@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::why::OwnerReply;
 use crate::{
     base::{CollectMap, OrderBy, PeerId},
-    cluster::{catalog::Owner, holds::RootUsage},
+    cluster::{catalog::Owner, holds::RootUsage, model::store_usage::StoreUsage},
     http::{HttpError, Route, Scope},
     node::Node,
 };
@@ -68,6 +68,41 @@ pub struct MemberUsage {
     pub disk_free: Option<u64>,
     /// The smaller of the member's `storage.max` and its disk
     pub disk_total: Option<u64>,
+    /// All bytes of the member's block store; absent if it has not measured them in time, or runs
+    /// an earlier release
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreReply>,
+}
+
+/// The bytes of a block store. Held, user's, spare and overhead add up to the used ones.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct StoreReply {
+    /// Bytes that count toward `storage.max`
+    pub used_bytes: u64,
+    /// Blocks below a pin or another hold
+    pub held_bytes: u64,
+    /// Held bytes that only forgotten copies keep, as after `cluster restore`
+    pub forgotten_bytes: u64,
+    /// Unpinned blocks that users added or fetched from outside; garbage collection removes them
+    pub user_bytes: u64,
+    /// The cluster's blocks that nothing holds; the member reclaims them
+    pub spare_bytes: u64,
+    /// Headers of blocks, and removed blocks until their file is compacted
+    pub overhead_bytes: u64,
+}
+
+impl From<StoreUsage> for StoreReply {
+    fn from(store: StoreUsage) -> Self {
+        let parts = [store.held, store.user, store.spare, store.overhead];
+        StoreReply {
+            used_bytes: parts.into_iter().fold(0, u64::saturating_add),
+            held_bytes: store.held,
+            forgotten_bytes: store.forgotten,
+            user_bytes: store.user,
+            spare_bytes: store.spare,
+            overhead_bytes: store.overhead,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -134,6 +169,7 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
     }
     reply.owners.order_by_key(|owner| Reverse(owner.bytes));
 
+    let mut stores = cluster.stores().await?;
     let reports = cluster.resources().await?;
     let disks = reports
         .into_iter()
@@ -149,6 +185,7 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
             bytes: sum.bytes,
             disk_free: disk.map(|disk| disk.disk_free),
             disk_total: disk.map(|disk| disk.disk_total),
+            store: stores.remove(&member.peer).map(StoreReply::from),
         });
     }
     Ok(Json(reply))

@@ -11,7 +11,7 @@ use crate::{
     content::CidSet,
     dag::pb::PbNode,
     node::Node,
-    store::pins::{RootList, RootState},
+    store::pins::BlockClass,
 };
 
 /// The limits of one request to the client.
@@ -36,16 +36,16 @@ pub(super) struct Filler<'a> {
     pub node: &'a Node,
     pub supplier: &'a mut Supplier,
     /// Whether the blocks are the cluster's, and not the user's own.
-    is_reclaimed: bool,
+    is_spare: bool,
     fetch_failures: u32,
 }
 
 impl<'a> Filler<'a> {
-    pub fn new(node: &'a Node, supplier: &'a mut Supplier, is_reclaimed: bool) -> Self {
+    pub fn new(node: &'a Node, supplier: &'a mut Supplier, is_spare: bool) -> Self {
         Filler {
             node,
             supplier,
-            is_reclaimed,
+            is_spare,
             fetch_failures: 0,
         }
     }
@@ -97,27 +97,22 @@ impl<'a> Filler<'a> {
     async fn store_root(&self, root: LinkedBlock) -> Result<()> {
         let repo = self.node.repo();
         let cid = *root.block.cid();
-        if self.is_reclaimed {
-            repo.pins().release_ahead(cid).await?;
+        if self.is_spare {
+            repo.pins().list_spare_ahead(cid).await?;
         }
 
         repo.blocks().put(vec![root]).await?;
         self.list(cid).await
     }
 
-    /// Records `root` in the list that decides whether its blocks may be reclaimed.
+    /// Records the class of `root`.
     async fn list(&self, root: Cid) -> Result<()> {
-        let list = if self.is_reclaimed {
-            RootList::Released
+        let class = if self.is_spare {
+            BlockClass::Spare
         } else {
-            RootList::Own
+            BlockClass::User
         };
-        Ok(self
-            .node
-            .repo()
-            .pins()
-            .list_root(list, root, RootState::Normal)
-            .await?)
+        Ok(self.node.repo().pins().list_root(class, root).await?)
     }
 
     /// Gets one block from the client, without storing it.

@@ -19,7 +19,7 @@ use super::Node;
 use crate::{
     base::{Cid, HasKind, Kind, Role},
     cluster::{Cluster, replication::Pool},
-    content::{AddOptions, Purpose},
+    content::AddOptions,
     registry::Collection,
     store::pins::HoldGuard,
 };
@@ -141,9 +141,9 @@ impl Node {
             bytes,
             base: Box::pin(base::of_upload(self, upload)).await,
         };
-        let is_reclaimed =
+        let is_spare =
             streaming.is_some() || (self.as_member().is_some() && upload.version_of.is_some());
-        let mut filler = Filler::new(self, supplier, is_reclaimed);
+        let mut filler = Filler::new(self, supplier, is_spare);
         if let Some((cluster, streaming)) = self.as_member().zip(streaming) {
             return Box::pin(spread::stream(
                 filler,
@@ -158,11 +158,11 @@ impl Node {
         let hold = self.content().hold(root).await?;
         Box::pin(filler.fill(wanted)).await?;
 
-        let content = self.content().for_purpose(if is_reclaimed {
-            Purpose::Job
+        let content = if is_spare {
+            self.content().for_cluster()
         } else {
-            Purpose::User
-        });
+            self.content().clone()
+        };
         content.commit_supplied(root, options).await?;
         Ok(Received::Whole(hold))
     }
@@ -176,7 +176,7 @@ impl Node {
             .then_some(cluster)
     }
 
-    /// Whether `bytes` more fit into the storage, after reclaiming released blocks if that may
+    /// Whether `bytes` more fit into the storage, after reclaiming spare blocks if that may
     /// help.
     async fn has_space_for(&self, bytes: u64) -> bool {
         let blocks = self.repo().blocks();

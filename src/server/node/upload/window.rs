@@ -11,7 +11,7 @@ use crate::{
     base::{Cid, Kind, retry::is_transient, time},
     cluster::{Cluster, replication::PinStatus},
     node::Node,
-    store::pins::{RootList, RootState},
+    store::pins::SpareReason,
 };
 
 /// Uncopied parts take at most this share of the node's capacity, and at most these bytes.
@@ -181,13 +181,13 @@ impl<'a> Window<'a> {
             }
         }
 
-        let mut uploads = pins.listed(RootList::Uploads).await?;
-        uploads.retain(|upload| weak.contains(&upload.root));
-        pins.release_uploads(uploads).await?;
+        let mut uploads = pins.uploads().await?;
+        uploads.retain(|upload| weak.contains(&upload.root()));
+        pins.release_uploads(&uploads).await?;
         for root in weak {
-            pins.list_root(RootList::Released, root, RootState::Leftover)
-                .await?;
+            pins.list_spare(root, SpareReason::Cached).await?;
         }
+        pins.note_release();
         Ok(())
     }
 }

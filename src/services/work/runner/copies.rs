@@ -5,7 +5,10 @@ use futures::future::ready;
 use super::TaskRunner;
 use crate::{
     base::Cid,
-    cluster::BoxFuture,
+    cluster::{
+        BoxFuture, ClusterError,
+        model::{storage, store_usage::StoreUsage},
+    },
     content::{Content, ContentError, CopyFailure, PinProgress},
     store::pins::Owner,
 };
@@ -42,6 +45,17 @@ impl TaskRunner {
         }
         Ok(())
     }
+}
+
+pub(super) async fn store_usage(content: Content) -> Result<StoreUsage, ClusterError> {
+    let bytes = content.class_bytes().await.map_err(storage)?;
+    Ok(StoreUsage {
+        held: bytes.held,
+        forgotten: bytes.forgotten,
+        user: bytes.user,
+        spare: bytes.spare,
+        overhead: bytes.overhead,
+    })
 }
 
 /// The owners that start with `prefix`, each with the CID that it holds.

@@ -1,0 +1,112 @@
+//! Tests of sweeps below spare roots, over an offline repo.
+
+use std::collections::HashSet;
+
+use futures::StreamExt;
+
+use super::{DueRoots, Reclaimed};
+use crate::{
+    base::Cid,
+    content::{AddOptions, Content},
+    store::{Repo, StoreOptions, pins::BlockClass},
+};
+
+const CHUNK_BYTES: usize = 256 << 10;
+
+fn content(folder: &tempfile::TempDir) -> Content {
+    let repo = Repo::open(&folder.path().join("repo"), StoreOptions::default()).unwrap();
+    Content::new(repo, None, None)
+}
+
+/// Adds a file that has these chunks.
+async fn add(content: &Content, chunks: &[u8]) -> Cid {
+    let bytes: Vec<u8> = chunks.iter().flat_map(|n| vec![*n; CHUNK_BYTES]).collect();
+    let options = AddOptions {
+        pin: false,
+        ..AddOptions::default()
+    };
+    content.add_bytes(bytes, options).await.unwrap().cid
+}
+
+/// Sweeps below spare roots, which go in the given order.
+async fn reclaim(content: &Content, roots: &[Cid], goal_bytes: u64) -> Reclaimed {
+    let mut pages = content.repo().pins().roots(BlockClass::Spare);
+    let listed = pages.next().await.unwrap().unwrap();
+    let row_of = |root: &Cid| *listed.iter().find(|row| row.root == *root).unwrap();
+
+    let due = DueRoots {
+        rows: roots.iter().map(row_of).collect(),
+        abandoned: HashSet::new(),
+        goal_bytes,
+    };
+    content.reclaim(due).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sweep_ends_at_its_goal_and_leaves_later_roots_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let content = content(&folder).for_cluster();
+    let first = add(&content, &[1, 2, 3]).await;
+    let second = add(&content, &[4, 5]).await;
+    let third = add(&content, &[2, 3, 6]).await;
+
+    // The first root frees one chunk only, as the third has the others.
+    let reclaimed = reclaim(&content, &[first, second, third], 2 * CHUNK_BYTES as u64).await;
+    assert_eq!(reclaimed.blocks, 5);
+    assert!(reclaimed.has_more && !reclaimed.is_final);
+    assert!(content.has_all_blocks(&third).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sweep_below_a_held_root_is_final_until_the_hold_ends() {
+    let folder = tempfile::tempdir().unwrap();
+    let content = content(&folder);
+    let root = add(&content.for_cluster(), &[1, 2]).await;
+    let pins = content.repo().pins();
+    pins.hold("owner", &root).await.unwrap();
+
+    let before = content.holds_version().unwrap();
+    let reclaimed = reclaim(&content, &[root], u64::MAX).await;
+    assert!(reclaimed.blocks == 0 && reclaimed.is_final);
+    assert!(content.holds_version().unwrap() == before);
+
+    pins.release("owner").await.unwrap();
+    assert!(content.holds_version().unwrap() != before);
+    assert_eq!(reclaim(&content, &[root], u64::MAX).await.blocks, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_in_use_is_found_again_from_its_spare_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let content = content(&folder).for_cluster();
+    let root = add(&content, &[1, 2]).await;
+    let chunk = content.repo().blocks().links(&root).await.unwrap().unwrap()[0];
+
+    let in_use = content.hold(chunk).await.unwrap();
+    let reclaimed = reclaim(&content, &[root], u64::MAX).await;
+    assert!(reclaimed.blocks == 1 && !reclaimed.is_final);
+
+    drop(in_use);
+    assert_eq!(reclaim(&content, &[root], u64::MAX).await.blocks, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_operators_collection_removes_forgotten_copies() {
+    let folder = tempfile::tempdir().unwrap();
+    let content = content(&folder);
+    let pins = content.repo().pins();
+    pins.adopt_history(Some("first".into()), false)
+        .await
+        .unwrap();
+    let root = add(&content.for_cluster(), &[1, 2]).await;
+    pins.adopt_history(Some("second".into()), true)
+        .await
+        .unwrap();
+
+    assert_eq!(reclaim(&content, &[root], u64::MAX).await.blocks, 0);
+    assert_eq!(content.collect_unattended().count().await, 0);
+    let bytes = content.class_bytes().await.unwrap();
+    assert!(bytes.forgotten > 2 * CHUNK_BYTES as u64 && bytes.held == bytes.forgotten);
+
+    assert_eq!(content.collect().count().await, 3);
+}
