@@ -6,7 +6,7 @@ pub(super) mod feed;
 pub mod members;
 pub(super) mod privacy;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use self::privacy::Policy;
 use super::{
@@ -43,7 +43,10 @@ const REPAIR_DELAY: &str = "pins.repair_delay";
 const COPY_RATE: &str = "pins.copy_rate";
 const PER_AUTHOR: &str = "tasks.per_author";
 const COPY_RESULTS: &str = "tasks.copy_results";
-const JOB_RETENTION: &str = "jobs.retention";
+#[doc(hidden)]
+pub const JOB_RETENTION: &str = "jobs.retention";
+#[doc(hidden)]
+pub const DEFAULT_JOB_RETENTION: Duration = Duration::from_secs(30 * DAY_SECONDS);
 const JOB_QUOTA: &str = "jobs.quota";
 const FORGET_AFTER: &str = "members.forget_after";
 
@@ -109,10 +112,10 @@ pub const KEYS: [ClusterKey; 7] = [
 const LATER_KEYS: &[ClusterKey] = &[
     ClusterKey {
         name: JOB_RETENTION,
-        default: 30 * DAY_SECONDS,
+        default: DEFAULT_JOB_RETENTION.as_secs(),
         allowed: Allowed::Read(retention),
         guarded: false,
-        about: "seconds to keep a finished detached job with its input and results; 0 is no limit",
+        about: "seconds to keep a job's results, and a detached job with its input; 0 is no limit",
     },
     ClusterKey {
         name: JOB_QUOTA,

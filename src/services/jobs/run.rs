@@ -16,12 +16,13 @@ use super::{
     stage::{self, Outcome},
 };
 use crate::{
-    base::{Cid, PeerId, Role, alongside, retry::is_transient},
+    base::{Cid, PeerId, Role, alongside, retry::is_transient, time},
     cluster::{
         Cluster, ClusterError,
         catalog::{Entry, USER},
         job_leader::JobLeader,
         model::handlers::{HandlerInfo, SENT_KIND},
+        settings::{DEFAULT_JOB_RETENTION, JOB_RETENTION},
     },
     content::ContentError,
     store::PinKind,
@@ -31,6 +32,8 @@ use crate::{
 const UNPINNED_TTL: Duration = Duration::from_secs(3600);
 const UNPINNED_NOTE: &str =
     "the results are kept for an hour and not pinned, because the token lacks the scope `write`";
+/// How long a job that has ended waits for the setting `jobs.retention`.
+const SETTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of runs for a stage whose task results are lost before they are copied.
 const MAX_STAGE_RUNS: usize = 3;
 
@@ -81,18 +84,34 @@ impl Jobs {
             ..self.clone()
         };
 
-        let running = jobs.run_checked(job, progress).boxed();
+        let running = jobs
+            .run_checked(job, progress, self.retention().boxed())
+            .boxed();
         self.stopping
             .run_until_cancelled(running)
             .await
             .unwrap_or(Err(ClusterError::Stopped.into()))
     }
 
-    /// Runs a validated job, then pushes or pins its result.
+    /// How long a result is pinned: as long as the cluster keeps a detached job. `None` is no
+    /// limit, also if the leader does not say.
+    async fn retention(&self) -> Option<Duration> {
+        let Some(cluster) = self.cluster.as_ref().filter(|it| it.membership().is_some()) else {
+            return Some(DEFAULT_JOB_RETENTION);
+        };
+
+        let reading = tokio::time::timeout(SETTING_TIMEOUT, cluster.settings());
+        let settings = reading.await.ok()?.ok()?;
+        let seconds = settings.iter().find(|it| it.name == JOB_RETENTION)?.value;
+        (seconds > 0).then(|| Duration::from_secs(seconds))
+    }
+
+    /// Runs a validated job, then pushes its result, or pins it for the time of `retention`.
     async fn run_checked(
         &self,
         mut job: Job,
         progress: &watch::Sender<Vec<JobStage>>,
+        retention: BoxFuture<'_, Option<Duration>>,
     ) -> Result<JobOutput, Error> {
         let inputs = self.resolve_inputs(&mut job).await?;
         let spread = self
@@ -154,13 +173,17 @@ impl Jobs {
         }
 
         // Pin the last result even after an error: the earlier stages may have taken hours.
-        let name = job.name.as_ref().unwrap_or(&plans[0].name);
+        let name = format!(
+            "job result: {}",
+            job.name.as_ref().unwrap_or(&plans[0].name)
+        );
+        let retention = retention.await;
         if holds.active_remote().is_none() || self.content.has_all_blocks(&last).boxed().await? {
-            self.pin_result(last, name).await?;
+            self.pin_result(last, name, retention).await?;
             return outcome;
         }
 
-        self.pin_in_cluster(last, name).boxed().await?;
+        self.pin_in_cluster(last, name, retention).boxed().await?;
         if let Ok(output) = &mut outcome {
             output.notes.push(format!(
                 "the result is too large for this node, so the cluster pins it; run \
@@ -170,34 +193,49 @@ impl Jobs {
         outcome
     }
 
-    /// Adds a permanent cluster pin for a result that is already replicated under a lease.
-    async fn pin_in_cluster(&self, result: Cid, job: &str) -> Result<(), ClusterError> {
+    /// Adds a cluster pin for a result that is already replicated under a lease, unless it has one
+    /// that lasts as long.
+    async fn pin_in_cluster(
+        &self,
+        result: Cid,
+        name: String,
+        retention: Option<Duration>,
+    ) -> Result<(), ClusterError> {
         let cluster = self.cluster()?;
-        let entry = Entry::new(USER, result);
-        if cluster
-            .entry(entry.id.clone())
-            .await?
-            .is_some_and(|pin| pin.expires_ms.is_none())
-        {
+        let entry = Entry {
+            name: Some(name),
+            expires_ms: retention.map(|retention| cluster.time_in(retention)),
+            ..Entry::new(USER, result)
+        };
+
+        let end_ms = |entry: &Entry| entry.expires_ms.unwrap_or(u64::MAX);
+        let existing = cluster.entry(entry.id.clone()).await?;
+        if existing.is_some_and(|existing| end_ms(&existing) >= end_ms(&entry)) {
             return Ok(());
         }
-
-        let entry = Entry {
-            name: Some(format!("job result: {job}")),
-            ..entry
-        };
         cluster.put_entries(vec![entry], None).await
     }
 
     /// Pins a result on this node. An existing pin keeps its name.
-    async fn pin_result(&self, result: Cid, job: &str) -> Result<(), ContentError> {
-        let is_new = self.content.repo().pins().get(&result)?.is_none();
-        let name = is_new.then(|| format!("job result: {job}"));
-        self.content
-            .pin(&result, PinKind::Recursive, name)
-            .boxed()
-            .await
-            .map(drop)
+    async fn pin_result(
+        &self,
+        result: Cid,
+        name: String,
+        retention: Option<Duration>,
+    ) -> Result<(), ContentError> {
+        let content = &self.content;
+        let pinning = match retention {
+            Some(retention) => {
+                let expires_ms = time::unix_ms() + retention.as_millis() as u64;
+                content.pin_until(&result, name, expires_ms).boxed()
+            }
+            None => {
+                let is_new = content.repo().pins().get(&result)?.is_none();
+                let name = is_new.then_some(name);
+                content.pin(&result, PinKind::Recursive, name).boxed()
+            }
+        };
+        pinning.await.map(drop)
     }
 
     /// Holds the results of a caller that may not pin for [`UNPINNED_TTL`].

@@ -54,6 +54,27 @@ fn a_job_and_its_holds_expire_together_and_not_while_it_runs() {
 }
 
 #[test]
+fn the_result_of_a_foreground_job_expires_unless_the_user_pins_it() {
+    let world = World::new();
+    let master = world.master();
+    let run = |files: usize| {
+        world.files("in", files);
+        let job = master.json(&["job", "run", "hash", "--over", &world.path("in")]);
+        text_at(&job, "cid")
+    };
+
+    let pinned = run(1);
+    master.ok(&["pin", "add", &pinned]);
+    set(&master, "jobs.retention", "1s");
+    assert_eq!(run(1), pinned);
+    let expiring = run(2);
+
+    let pins = || master.text(&["pin", "ls", "--type", "recursive"]);
+    until("the result is unpinned", || !pins().contains(&expiring));
+    assert!(pins().contains(&pinned));
+}
+
+#[test]
 fn a_job_is_removed_by_its_submitter_or_a_master() {
     let world = World::new();
     world.files("in", 1);
