@@ -4,7 +4,7 @@
 //! below the measured throughput while there is one, and rises while there is none.
 //!
 //! ```text
-//!              a queue               a queue at an eighth of the rate
+//!              a queue               a queue at half the rate
 //! Unlimited ------------> Limited ------------------------------------> Ignoring
 //!   ^   ^                    |                                             |
 //!   |   +--------------------+ no queue at four times the rate             |
@@ -29,7 +29,7 @@ const INCREASE_PERCENT: u64 = 110;
 /// The limit is lifted at this multiple of the throughput that first caused a queue.
 const LIFT_FACTOR: u64 = 4;
 /// A queue that remains at this fraction of that throughput comes from other traffic.
-const FUTILE_DIVISOR: u64 = 8;
+const FUTILE_DIVISOR: u64 = 2;
 /// How long such a queue is ignored. Yielding to it would starve the repair of lost copies.
 const IGNORE_TIME: Duration = Duration::from_secs(30);
 
@@ -95,7 +95,7 @@ impl CopyLimit {
                 rate: lowered,
                 first: throughput,
             },
-            State::Limited { first, .. } if must_yield && lowered < first / FUTILE_DIVISOR => {
+            State::Limited { first, .. } if must_yield && lowered <= futile_rate(first) => {
                 State::Ignoring {
                     until: now + IGNORE_TIME,
                 }
@@ -125,6 +125,11 @@ impl CopyLimit {
         let millis = until.duration_since(*from).as_millis() as u64;
         total.saturating_sub(*before) * 1_000 / millis.max(1)
     }
+}
+
+/// The limit at which yielding has not helped. It is above [`MIN_RATE`], so that slow copies reach it.
+fn futile_rate(first: u64) -> u64 {
+    (first / FUTILE_DIVISOR).max(2 * MIN_RATE)
 }
 
 #[cfg(test)]
