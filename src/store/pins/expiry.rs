@@ -12,6 +12,31 @@ const TIME_BYTES: usize = 8;
 /// Pins that are removed in one commit.
 const BATCH_PINS: usize = 1_024;
 
+/// How far the wall clock may get ahead of the boot clock, by drift or a correction.
+const MAX_STEP_MS: u64 = 15 * 60_000;
+
+/// The clock by which pins expire: the wall clock, without its jumps ahead since the repo was opened.
+#[derive(Clone, Copy)]
+pub(super) struct ExpiryClock {
+    /// When the machine booted, by the wall clock at the opening.
+    pub booted_ms: u64,
+}
+
+impl ExpiryClock {
+    pub fn new() -> Self {
+        let booted_ms = time::unix_ms().saturating_sub(uptime_ms());
+        ExpiryClock { booted_ms }
+    }
+
+    fn now_ms(self) -> u64 {
+        time::unix_ms().min(self.booted_ms + uptime_ms() + MAX_STEP_MS)
+    }
+}
+
+fn uptime_ms() -> u64 {
+    time::since_boot().as_millis() as u64
+}
+
 pub(super) fn expiry_key(expires_ms: u64, cid: &[u8]) -> Vec<u8> {
     [&expires_ms.to_be_bytes()[..], cid].concat()
 }
@@ -20,7 +45,7 @@ impl Pins {
     /// Unpins the roots whose pins have expired.
     #[doc(hidden)]
     pub async fn remove_expired(&self) -> Result<(), StoreError> {
-        let now_ms = time::unix_ms();
+        let now_ms = self.clock.now_ms();
         let end = expiry_key(now_ms, b"");
 
         loop {

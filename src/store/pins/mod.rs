@@ -121,6 +121,7 @@ pub struct Pins {
     group: Arc<GroupCommit>,
     temporary: Arc<TemporaryPins>,
     lists: Arc<classes::Lists>,
+    clock: expiry::ExpiryClock,
 }
 
 impl Pins {
@@ -131,6 +132,7 @@ impl Pins {
             state,
             temporary: Arc::default(),
             lists: Arc::default(),
+            clock: expiry::ExpiryClock::new(),
         }
     }
 

@@ -569,7 +569,7 @@ async fn a_pin_expires_unless_it_was_renewed_or_made_for_good() {
         expires_ms,
     };
     let times = [
-        [Some(1), Some(2)],
+        [Some(1), Some(crate::base::time::unix_ms() - 1)],
         [Some(1), Some(u64::MAX)],
         [Some(1), None],
         [None, Some(1)],
@@ -581,6 +581,12 @@ async fn a_pin_expires_unless_it_was_renewed_or_made_for_good() {
                 .unwrap();
         }
     }
+
+    // For this handle the wall clock has jumped ahead, from 1970.
+    let mut jumped = pins.clone();
+    jumped.clock.booted_ms = 0;
+    jumped.remove_expired().await.unwrap();
+    assert!(pins.get(&cid(0)).unwrap().is_some());
 
     pins.remove_expired().await.unwrap();
     let is_pinned = [0, 1, 2, 3].map(|number| pins.get(&cid(number)).unwrap().is_some());
