@@ -16,7 +16,7 @@ use crate::{
 
 const PINS: &str = "/api/v2/cluster/pins";
 /// How much earlier than asked a pin may expire, by a clock that drifts.
-const EXPIRY_MARGIN_PERCENT: u32 = 5;
+const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 
 /// Adds a folder, which pins it on the member.
 pub async fn add(world: &World, member: &Member, folder: &Folder) -> Reply<()> {
@@ -55,7 +55,7 @@ pub async fn pin(
     let mut request = json!({"cids": [root]});
     if let Some(lifetime) = lifetime {
         request["expire_in"] = format!("{}s", lifetime.as_secs()).into();
-        hold.needed_until = now() + lifetime * (100 - EXPIRY_MARGIN_PERCENT) / 100;
+        hold.needed_until = now() + lifetime - EXPIRY_MARGIN;
         hold.expires = Some(now() + lifetime);
     }
 
