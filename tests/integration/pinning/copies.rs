@@ -3,7 +3,7 @@
 use std::os::unix::fs::FileExt;
 
 use super::*;
-use crate::common::{http, retry_loudly, until, with_role};
+use crate::common::{http, until};
 
 /// One key of each complete copy of a pin, sorted.
 fn complete(daemon: &Daemon, cid: &str, key: &str) -> Vec<String> {
