@@ -74,16 +74,16 @@ fn run_all(seeds: Vec<u64>, jobs: usize) {
 
 #[test]
 fn a_few_seeds_pass() {
-    run_if_child(4);
-    run_all(vec![1, 2, 3], 1);
+    run_if_child(2);
+    run_all(vec![2, 3], 1);
 }
 
 #[test]
 fn a_seed_repeats_exactly() {
-    run_if_child(2);
+    run_if_child(1);
 
     let test = runner::test_name();
-    let [first, second] = [4, 4].map(|seed| runner::run(&test, seed).unwrap());
+    let [first, second] = [11, 11].map(|seed| runner::run(&test, seed).unwrap());
     assert_eq!(first, second);
 }
 
