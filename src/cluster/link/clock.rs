@@ -15,7 +15,7 @@ use crate::cluster::local::{boot_ms, peer_limits::PeerLimits, saved_time};
 use crate::cluster::model::{
     ClusterError,
     alerts::clock_jumped,
-    clocks::{ClockReading, MAX_LOG_AHEAD_MS, MAX_SKEW_MS, describe_offset},
+    clocks::{MAX_LOG_AHEAD_MS, MAX_SKEW_MS, MasterReading, describe_offset},
     refused,
 };
 use crate::cluster::state::Command;
@@ -89,7 +89,7 @@ pub fn warnings(link: &Link) -> Vec<String> {
 pub(crate) async fn request_time(
     net: &Net,
     peer: PeerId,
-) -> Result<Option<ClockReading>, ClusterError> {
+) -> Result<Option<MasterReading>, ClusterError> {
     let request = async {
         let (protocol, mut stream) = net
             .streams()
@@ -120,10 +120,10 @@ pub fn accept(net: &Net) -> mpsc::Receiver<Inbound> {
         .accept(&[PROTOCOL], Class::Control, ACCEPT_BACKLOG)
 }
 
-fn own_reading(link: &Link) -> ClockReading {
+fn own_reading(link: &Link) -> MasterReading {
     let log_ms = link.log_ms();
     let (clocks, now) = link.clock.observed();
-    ClockReading {
+    MasterReading {
         clock_ms: now.unix_ms,
         cluster_ms: clocks.clock_ms(now),
         log_ms,

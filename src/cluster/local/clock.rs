@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::boot_ms;
 use crate::base::{PeerId, time};
 use crate::cluster::model::{
-    clocks::{ClockReading, Clocks, LocalTime},
+    clocks::{Clocks, LocalTime, MasterReading},
     steady_time::{Jump, SavedTime},
 };
 
@@ -143,9 +143,9 @@ impl Clock {
         self.inner.settled.send_replace(clocks.settled());
     }
 
-    pub(crate) fn record(&self, peer: PeerId, reading: Option<ClockReading>) {
+    pub(crate) fn record(&self, peer: PeerId, reading: Option<MasterReading>) {
         let mut clocks = self.clocks();
-        clocks.record_reading(peer, reading, self.now().boot_ms);
+        clocks.record_sent(peer, reading, self.now().boot_ms);
         if clocks.settled() {
             self.inner.settled.send_replace(true);
         }

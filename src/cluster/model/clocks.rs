@@ -40,6 +40,14 @@ pub struct ClockReading {
     pub cluster_ms: u64,
     /// The time of the master's log.
     pub log_ms: u64,
+}
+
+/// A [`ClockReading`] as masters send it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MasterReading {
+    pub clock_ms: u64,
+    pub cluster_ms: u64,
+    pub log_ms: u64,
     /// Whether `cluster_ms` is the master's confirmed time.
     #[serde(default)]
     pub is_confirmed: bool,
@@ -118,6 +126,22 @@ impl Clocks {
 
     /// Records a master's clocks; `None` when its version reports none.
     pub fn record_reading(&mut self, peer: PeerId, reading: Option<ClockReading>, boot_ms: u64) {
+        let reading = reading.map(|reading| MasterReading {
+            clock_ms: reading.clock_ms,
+            cluster_ms: reading.cluster_ms,
+            log_ms: reading.log_ms,
+            is_confirmed: false,
+        });
+        self.record_sent(peer, reading, boot_ms);
+    }
+
+    /// As [`Clocks::record_reading`], with all that the master has sent.
+    pub(crate) fn record_sent(
+        &mut self,
+        peer: PeerId,
+        reading: Option<MasterReading>,
+        boot_ms: u64,
+    ) {
         if let Some(master) = self.masters.get_mut(&peer) {
             *master = match reading {
                 Some(reading) => MasterClock::Heard(Offsets {
@@ -327,7 +351,6 @@ mod tests {
                     clock_ms,
                     cluster_ms: T,
                     log_ms: clock_ms,
-                    is_confirmed: false,
                 }),
                 now.boot_ms,
             );
@@ -413,7 +436,6 @@ mod tests {
                 clock_ms: T,
                 cluster_ms: T,
                 log_ms: T,
-                is_confirmed: false,
             }),
             5_000,
         );
@@ -469,13 +491,13 @@ mod tests {
         assert_eq!(clocks.lagging_ms(at), Some(saved.confirmed_ms));
 
         let (other, _) = clocks.heard().next().unwrap();
-        let reading = ClockReading {
+        let reading = MasterReading {
             clock_ms: at.unix_ms,
             cluster_ms: T,
             log_ms: T,
             is_confirmed: true,
         };
-        clocks.record_reading(other, Some(reading), at.boot_ms);
+        clocks.record_sent(other, Some(reading), at.boot_ms);
         clocks.observe(at);
         assert_eq!((clocks.clock_ms(at), clocks.lagging_ms(at)), (T, None));
     }
@@ -492,7 +514,6 @@ mod tests {
                     clock_ms: T,
                     cluster_ms: T,
                     log_ms,
-                    is_confirmed: false,
                 }),
                 5_000,
             );
