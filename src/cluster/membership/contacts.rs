@@ -14,7 +14,7 @@ use crate::cluster::local::seen_leechers::MAX_LEECHERS;
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::raft::State;
 use crate::cluster::state::{
-    Command, ROWS_LEVEL,
+    AUTHORS_LEVEL, Command, ROWS_LEVEL,
     admission::{LeecherContact, LeecherContacts, RemovedLeechers},
     rows::Table,
 };
@@ -49,6 +49,7 @@ fn recent(link: &Link) -> Vec<(PeerId, LeecherContact)> {
                 LeecherContact {
                     seen_ms,
                     expires_ms,
+                    follows_role: false,
                 },
             )
         })
@@ -76,7 +77,8 @@ pub async fn run(link: Arc<Link>) {
 async fn record(link: &Link) -> Result<bool, ClusterError> {
     let state = link.master("record leechers")?.raft.state();
     let recent = recent(link);
-    if recent.is_empty() || state.level().map_err(storage)? < ROWS_LEVEL {
+    let level = state.level().map_err(storage)?;
+    if recent.is_empty() || level < ROWS_LEVEL {
         return Ok(recent.is_empty());
     }
 
@@ -87,6 +89,7 @@ async fn record(link: &Link) -> Result<bool, ClusterError> {
         .map_err(storage)?;
     known.retain(|_, row| now_ms < row.expires_ms);
 
+    let follows_role = level >= AUTHORS_LEVEL;
     let mut writes = Vec::new();
     for (peer, seen) in recent {
         let key = peer.to_string();
@@ -96,9 +99,15 @@ async fn record(link: &Link) -> Result<bool, ClusterError> {
             None => continue,
         };
 
-        if row.seen_ms / DAY_MS < seen.seen_ms / DAY_MS || row.expires_ms < seen.expires_ms {
-            let expires_ms = row.expires_ms.max(seen.expires_ms);
-            let row = LeecherContact { expires_ms, ..seen };
+        let is_outdated = row.seen_ms / DAY_MS < seen.seen_ms / DAY_MS
+            || row.expires_ms < seen.expires_ms
+            || (follows_role && !row.follows_role);
+        if is_outdated {
+            let row = LeecherContact {
+                seen_ms: seen.seen_ms,
+                expires_ms: row.expires_ms.max(seen.expires_ms),
+                follows_role,
+            };
             writes.push(LeecherContacts::write(&key, Some(&row)));
         }
     }
@@ -140,7 +149,7 @@ pub(crate) async fn is_recorded(link: &Link, peer: PeerId) -> Result<bool, Clust
     };
 
     let removal = link.row::<RemovedLeechers>(&key, LOOKUP_TIMEOUT).await?;
-    Ok(removal.is_none() && link.clock.now_ms() < contact.author_until_ms())
+    Ok(removal.is_none() && contact.is_author(link.clock.now_ms()))
 }
 
 /// The current leechers, and whether the table is full, so that some may be missing.

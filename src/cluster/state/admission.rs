@@ -56,12 +56,21 @@ pub struct LeecherContact {
     pub seen_ms: u64,
     /// When its certificate expires, in milliseconds since 1970.
     pub expires_ms: u64,
+    /// Whether the row is deleted when the leecher gets another role. Version 0.2.0 kept it, also
+    /// beyond that member's removal.
+    #[serde(default)]
+    pub follows_role: bool,
 }
 
 impl LeecherContact {
+    /// Whether the leecher's links work at this time, unless it is removed.
+    pub fn is_author(&self, now_ms: u64) -> bool {
+        self.follows_role && now_ms < self.author_until_ms()
+    }
+
     /// Until when the leecher counts as the author of links, although it is off: as long as a
     /// certificate from its last contact would last. `seen_ms` may be a day older than that contact.
-    pub fn author_until_ms(&self) -> u64 {
+    fn author_until_ms(&self) -> u64 {
         const DAY_MS: u64 = 24 * 3_600_000;
         let renewed_ms = self.seen_ms.saturating_add(DAY_MS + CERTIFICATE_MS);
         renewed_ms.max(self.expires_ms)
@@ -118,5 +127,25 @@ impl Table for Evictions {
 
     fn expires_ms(eviction: &Eviction) -> Option<u64> {
         Some(eviction.at_ms.saturating_add(CERTIFICATE_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::cbor;
+
+    #[test]
+    fn a_leechers_row_of_an_earlier_release_opens_no_link() {
+        let released = serde_json::json!({"seen_ms": 1_000, "expires_ms": 9_000});
+        let row = cbor::to_vec(&released);
+        let released: LeecherContact = cbor::from_slice(&row, row.len()).unwrap();
+        let current = LeecherContact {
+            follows_role: true,
+            ..released
+        };
+
+        assert!(!released.is_author(2_000));
+        assert!(current.is_author(2_000));
     }
 }

@@ -33,6 +33,8 @@ pub(crate) const SPLIT_LEVEL: u32 = 6;
 pub const HOLDS_LEVEL: u32 = 6;
 /// From this level on an entry whose time is far behind the log's sets the log's time back.
 pub(crate) const REWIND_LEVEL: u32 = 7;
+/// From this level on every master deletes the row of a leecher that gets another role.
+pub(crate) const AUTHORS_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.
