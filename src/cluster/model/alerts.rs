@@ -408,6 +408,12 @@ pub fn few_holders(holders: usize, min: usize) -> Option<Alert> {
     Some(alert("few-holders", None, message))
 }
 
+/// The free bytes below which a disk of this size is nearly full.
+#[doc(hidden)]
+pub fn low_disk_bytes(disk_total: u64) -> u64 {
+    LOW_BYTES.min(disk_total / 100 * LOW_PERCENT)
+}
+
 /// The alert for a member whose disk is nearly full; `None` if it has enough space.
 pub fn low_disk(member: &MemberResources) -> Option<Alert> {
     let Resources {
@@ -415,9 +421,7 @@ pub fn low_disk(member: &MemberResources) -> Option<Alert> {
         disk_total,
         ..
     } = member.resources;
-    let is_low =
-        disk_total > 0 && disk_free < LOW_BYTES && disk_free < disk_total / 100 * LOW_PERCENT;
-    if !is_low {
+    if disk_free >= low_disk_bytes(disk_total) {
         return None;
     }
 

@@ -1,5 +1,5 @@
 //! Decides which spare roots are reclaimed, and when: after their grace time, or in the order of
-//! [`Turn`] when a put needs space. Start with [`Reclaimer::run`].
+//! [`Turn`] when space is short. Start with [`Reclaimer::run`].
 
 use std::{
     collections::HashSet,
@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::PinningError;
 use crate::{
     base::{Cid, DutyCycle, OrderBy, time},
-    cluster::{Cluster, space::Verdict},
+    cluster::{Cluster, model::alerts::low_disk_bytes, space::Verdict},
     content::{Content, DueRoots, HoldsVersion, Reclaimed},
     store::{
         blocks::SpaceRequest,
@@ -24,6 +24,8 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// may walk all holds.
 const PAUSE_FACTOR: u32 = 10;
 const ROUNDS_PER_GRACE: u32 = 4;
+/// The least pause between two attempts to free the [reserve](Need::Reserve).
+const RESERVE_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a put waits for the cluster to copy uploads, whose space it would then get.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often those copies are polled.
@@ -38,6 +40,27 @@ const HEADROOM_DIVISOR: u64 = 32;
 /// [`Settled`] roots are swept again after this many grace times, as a sweep may have taken a short
 /// operation for a lasting hold.
 const SETTLED_GRACES: u32 = 24;
+
+/// Why spare roots are reclaimed.
+#[derive(Clone, Copy)]
+enum Need {
+    /// Their grace time has ended.
+    Age,
+    /// Fewer than these bytes are free, so the member would count as nearly full.
+    Reserve(u64),
+    /// Puts wait for these bytes.
+    Puts(u64),
+}
+
+impl Need {
+    /// The bytes that are to be free; `None` if all due roots go.
+    fn bytes(self) -> Option<u64> {
+        match self {
+            Need::Age => None,
+            Need::Reserve(bytes) | Need::Puts(bytes) => Some(bytes),
+        }
+    }
+}
 
 /// The order in which spare roots give way to a put. Within a turn the oldest goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +112,7 @@ pub(super) struct Reclaimer {
     requests: mpsc::Receiver<SpaceRequest>,
     next_round: Instant,
     cycle: DutyCycle,
+    next_reserve_attempt: Instant,
     /// Set when space could not be freed: the release counter at that point, and the time until
     /// which no attempt is made unless the counter changes.
     exhausted: Option<(u64, Instant)>,
@@ -110,6 +134,7 @@ impl Reclaimer {
             grace,
             next_round: time::now(),
             cycle: DutyCycle::new(PAUSE_FACTOR),
+            next_reserve_attempt: time::now(),
             exhausted: None,
             settled: None,
             busy: Duration::ZERO,
@@ -158,13 +183,14 @@ impl Reclaimer {
         if self.checked_history != self.pins().history()? {
             self.check_forgotten().await?;
         }
+        self.keep_reserve().await?;
         if time::now() < self.next_round {
             return Ok(());
         }
 
         self.check_forgotten().await?;
         self.busy = Duration::ZERO;
-        self.reclaim(None).await?;
+        self.reclaim(Need::Age).await?;
         let pause = self.cycle.pause_after(self.busy);
         self.next_round = time::now() + pause.max(self.grace / ROUNDS_PER_GRACE);
 
@@ -176,6 +202,25 @@ impl Reclaimer {
         if self.has_archived_garbage {
             self.content.reclaim_packs().await?;
             self.has_archived_garbage = false;
+        }
+        Ok(())
+    }
+
+    /// Keeps spare blocks from making this member look nearly full.
+    async fn keep_reserve(&mut self) -> Result<(), PinningError> {
+        let capacity = self.content.repo().blocks().capacity();
+        let reserve = capacity.map_or(0, low_disk_bytes);
+        if self.fits(reserve) || time::now() < self.next_reserve_attempt {
+            return Ok(());
+        }
+
+        self.busy = Duration::ZERO;
+        let reclaimed = self.reclaim(Need::Reserve(reserve)).await;
+        self.next_reserve_attempt = time::now() + RESERVE_INTERVAL.max(self.busy * PAUSE_FACTOR);
+        reclaimed?;
+
+        if self.pins().may_reclaim()? {
+            self.content.compact_for(reserve).await?;
         }
         Ok(())
     }
@@ -206,7 +251,7 @@ impl Reclaimer {
             let is_copying = self.cluster.settle_uploads().await?;
             let releases = self.pins().releases();
             if tried_releases.replace(releases) != Some(releases) {
-                self.reclaim(Some(wanted)).await?;
+                self.reclaim(Need::Puts(wanted)).await?;
                 // One pass is enough: archiving frees the rest of the space.
                 if self.content.repo().blocks().has_archive() {
                     return Ok(());
@@ -226,9 +271,9 @@ impl Reclaimer {
         self.content.repo().blocks().free_bytes() >= bytes
     }
 
-    /// Reclaims spare roots until `wanted` bytes fit. Without that, it reclaims those whose grace
-    /// time has ended.
-    async fn reclaim(&mut self, wanted: Option<u64>) -> Result<(), PinningError> {
+    /// Reclaims spare roots until the need is met, or none is left that may go for it.
+    async fn reclaim(&mut self, need: Need) -> Result<(), PinningError> {
+        let wanted = need.bytes();
         let min_age = wanted.map_or(self.grace, |_| Duration::ZERO);
         let mut after = None;
 
@@ -239,7 +284,7 @@ impl Reclaimer {
             };
             let is_last_batch = batch.len() < BATCH_ROOTS;
 
-            let due = self.due_roots(batch, wanted).await?;
+            let due = self.due_roots(batch, need).await?;
             let reclaimed = self.sweep(due).await?;
             if reclaimed.blocks > 0 {
                 let has_archive = self.content.repo().blocks().has_archive();
@@ -294,7 +339,7 @@ impl Reclaimer {
     async fn due_roots(
         &self,
         batch: Vec<ListedRoot>,
-        wanted: Option<u64>,
+        need: Need,
     ) -> Result<DueRoots, PinningError> {
         let verdicts = self.cluster.verdicts(roots(&batch)).await?;
 
@@ -305,7 +350,7 @@ impl Reclaimer {
                 abandoned.insert(row.root);
             }
             match Turn::of(row.reason(), verdict) {
-                Some(Turn::LastResort) if wanted.is_none() => {}
+                Some(Turn::LastResort) if !matches!(need, Need::Puts(_)) => {}
                 Some(turn) => turns.push((turn, row)),
                 None => {}
             }
@@ -315,10 +360,11 @@ impl Reclaimer {
         let blocks = self.content.repo().blocks();
         let headroom = blocks.limit().unwrap_or(0) / HEADROOM_DIVISOR;
         let lacking = |wanted: u64| wanted.saturating_sub(blocks.free_bytes());
+        let goal = |wanted| lacking(wanted).saturating_add(headroom);
         Ok(DueRoots {
             rows: turns.into_iter().map(|(_, row)| row).collect(),
             abandoned,
-            goal_bytes: wanted.map_or(u64::MAX, |wanted| lacking(wanted).saturating_add(headroom)),
+            goal_bytes: need.bytes().map_or(u64::MAX, goal),
         })
     }
 
