@@ -18,7 +18,7 @@ use ipfs_kit_server::{
 };
 use ipfs_kit_services::config::{Config, Join, PinOptions};
 use ipfs_kit_store::store::Blocks;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +26,7 @@ use crate::{
     kernel::{Machine, Process},
     network::{self, Interface, network},
     plan::MemberPlan,
+    world::require,
 };
 
 /// After this time a user gives a call up. It may still take effect.
@@ -43,6 +44,8 @@ pub struct Member {
     /// The store of the latest daemon. After a crash, its index still tells what the disk has.
     blocks: RefCell<Option<Blocks>>,
     peer: Cell<Option<PeerId>>,
+    /// Whether its repo has joined the cluster. Until then, users keep away from it.
+    has_joined: Cell<bool>,
     /// Whether a fault has chosen this member and not yet ended.
     pub is_victim: Cell<bool>,
     /// Whether it is stopped, frozen or cut off from all others.
@@ -68,6 +71,7 @@ impl Member {
             daemon: RefCell::new(None),
             blocks: RefCell::new(None),
             peer: Cell::new(None),
+            has_joined: Cell::new(false),
             is_victim: Cell::new(false),
             is_away: Cell::new(true),
         }
@@ -130,6 +134,12 @@ impl Member {
         self.is_away.set(false);
     }
 
+    pub async fn found_cluster(&self, is_private: bool) {
+        self.has_joined.set(true);
+        let request = json!({"private": is_private});
+        self.post("/api/v2/cluster/init", request).await.unwrap();
+    }
+
     pub async fn join(&self, master: &Member, token: String) -> Reply<()> {
         let join = Join {
             addresses: vec![network::address(master.host)],
@@ -137,7 +147,10 @@ impl Member {
             role: None,
         };
         let joining = self.run(|daemon| async move { daemon.node.join(&join).await });
-        joining.await?.map_err(|error| error.to_string())
+        joining.await?.map_err(|error| error.to_string())?;
+
+        self.has_joined.set(true);
+        Ok(())
     }
 
     /// As SIGTERM.
@@ -158,6 +171,7 @@ impl Member {
 
     /// Empties the disk of a member that is not running.
     pub fn wipe(&self) {
+        self.has_joined.set(false);
         self.blocks.replace(None);
         fs::remove_dir_all(&self.repo).unwrap();
     }
@@ -198,6 +212,7 @@ impl Member {
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
+        require(self.has_joined.get(), || "it has not joined".into())?;
         let reply = self.run(|daemon| command(daemon.client)).await?;
         reply.map_err(|error| error.to_string())
     }

@@ -60,7 +60,7 @@ pub fn run(test: &str, seed: u64) -> Result<String, String> {
     let output = String::from_utf8_lossy(&fs::read(&log).unwrap()).into_owned();
     let last_line = output.lines().last().unwrap_or_default().to_owned();
     let verdict = match status.success() && last_line.contains("passed with") {
-        true => check_history(folder.path()),
+        true => check_history(folder.path(), &log),
         false => Err(format!("{last_line} ({status})")),
     };
 
@@ -93,7 +93,8 @@ fn log_file(test: &str, seed: u64) -> PathBuf {
     folder.join(format!("{}-{seed}.log", test.replace("::", "-")))
 }
 
-fn check_history(folder: &Path) -> Result<(), String> {
+/// Keeps a history that fails beside the `log`.
+fn check_history(folder: &Path, log: &Path) -> Result<(), String> {
     let history = folder.join("history.json");
     if !history.exists() {
         return Ok(());
@@ -103,9 +104,11 @@ fn check_history(folder: &Path) -> Result<(), String> {
         return Ok(());
     };
 
-    let output = Command::new(porcupine).arg(history).output().unwrap();
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    let output = Command::new(porcupine).arg(&history).output().unwrap();
+    if output.status.success() {
+        return Ok(());
     }
+
+    fs::copy(history, log.with_extension("json")).unwrap();
+    Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }

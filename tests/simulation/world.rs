@@ -94,8 +94,7 @@ impl World {
     async fn found(&self) {
         let founder = &self.members[0];
         founder.start().await;
-        let request = json!({"private": self.plan.is_private});
-        founder.post("/api/v2/cluster/init", request).await.unwrap();
+        founder.found_cluster(self.plan.is_private).await;
 
         for member in &self.members[1..] {
             member.start().await;
