@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::base::{Cid, Codec, Kind, PeerId, Role, units::format_size};
 use crate::cluster::link::{
-    Link, RpcRequest, RpcResponse, payload,
+    Link, RpcRequest, RpcResponse, payload, round_trips,
     space_messages::{SpaceRequest, SpaceResponse},
     unexpected,
 };
@@ -174,6 +174,15 @@ impl Cluster {
     #[doc(hidden)]
     pub async fn needed_blocks(&self, blocks: &[Fingerprint]) -> Result<Needed, ClusterError> {
         needed::ask(&*self.link()?, blocks).await
+    }
+
+    /// Whether this node is connected to a master; on a master, to another one that leads.
+    #[doc(hidden)]
+    pub fn is_in_contact(&self) -> bool {
+        self.link().is_ok_and(|link| {
+            let mut masters = round_trips::connected_masters(&link);
+            masters.any(|master| link.master.is_none() || link.leader() == Some(master))
+        })
     }
 
     /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are

@@ -52,14 +52,29 @@ impl LeaderNeeds {
         match cluster.needed_blocks(blocks).await {
             Ok(Needed::Blocks(needed)) => Ok(needed),
             Ok(Needed::Unknown(reason)) => Err(Unknown::Untraced(reason)),
+            // The copy that needs these blocks may be what fills the link.
+            Err(error) if cluster.is_in_contact() => Err(Unknown::Untraced(format!(
+                "a cluster pin may need these blocks, and the leader has not answered: {error}"
+            ))),
             Err(error) => Err(Unknown::Unanswered(error.to_string())),
         }
+    }
+
+    fn is_leecher(&self) -> bool {
+        matches!(
+            Cluster::role_on_disk(&self.repo_dir),
+            Ok(Some(Role::Leecher))
+        )
     }
 }
 
 impl ClusterNeeds for LeaderNeeds {
     fn is_member(&self) -> bool {
         !matches!(Cluster::role_on_disk(&self.repo_dir), Ok(None))
+    }
+
+    fn is_traced(&self) -> bool {
+        !self.is_leecher()
     }
 
     fn needed(&self, blocks: Vec<Fingerprint>) -> BoxFuture<'_, Result<Vec<Fingerprint>, Unknown>> {
@@ -69,9 +84,14 @@ impl ClusterNeeds for LeaderNeeds {
             }
 
             // A leecher was never trusted with a copy, and is often away from its cluster.
-            let role = Cluster::role_on_disk(&self.repo_dir).unwrap_or_default();
             match self.ask(&blocks).await {
-                Err(Unknown::Unanswered(_)) if role == Some(Role::Leecher) => Ok(Vec::new()),
+                Err(Unknown::Unanswered(_)) if self.is_leecher() => {
+                    warn!(
+                        "deleting without asking the cluster, which is out of reach: a pin that \
+                         is still being copied from this node loses its source"
+                    );
+                    Ok(Vec::new())
+                }
                 answer => answer,
             }
         })

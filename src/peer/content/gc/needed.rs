@@ -24,6 +24,10 @@ use crate::{
 pub trait ClusterNeeds: Send + Sync {
     fn is_member(&self) -> bool;
 
+    /// Whether the leader reads the links of this node's blocks. Otherwise it may know that a block
+    /// is needed, but not what lies below it.
+    fn is_traced(&self) -> bool;
+
     /// Those of `blocks` that a pin without a complete copy needs.
     fn needed(&self, blocks: Vec<Fingerprint>) -> BoxFuture<'_, Result<Vec<Fingerprint>, Unknown>>;
 }
@@ -32,9 +36,9 @@ pub(in crate::content) type SharedNeeds = Arc<OnceLock<Box<dyn ClusterNeeds>>>;
 
 /// Why it is unknown which blocks the cluster needs.
 pub enum Unknown {
-    /// The leader has not answered.
+    /// The leader is out of reach.
     Unanswered(String),
-    /// The leader has answered that a pin may need any block.
+    /// A pin may need any block: the leader says so, or is too slow to answer.
     Untraced(String),
 }
 
@@ -84,7 +88,15 @@ impl<'a> Clearance<'a> {
         collection: &mut Collection,
         mut blocks: HashSet<Fingerprint>,
     ) -> Result<Cleared, ContentError> {
-        let asking = self.needs.needed(blocks.iter().copied().collect());
+        let mut untraced = Vec::new();
+        if !blocks.is_empty() && !self.needs.is_traced() {
+            untraced = collection.unmarked_branches(|_| true)?;
+        }
+
+        let mut asked = Vec::from_iter(blocks.iter().copied());
+        let branches = untraced.iter().map(Fingerprint::of);
+        asked.extend(branches.filter(|branch| !blocks.contains(branch)));
+        let asking = self.needs.needed(asked);
         let mut unanswered = None;
 
         match self.runtime.block_on(asking) {
@@ -92,6 +104,10 @@ impl<'a> Clearance<'a> {
             Ok(needed) => {
                 let needed = HashSet::from_iter(needed);
                 blocks.retain(|block| !needed.contains(block));
+
+                untraced.retain(|branch| needed.contains(&Fingerprint::of(branch)));
+                MarkWalk::lenient(self.content, collection.marker(), self.runtime.clone())
+                    .mark_dags(untraced, || Ok(()))?;
                 self.mark_blocks_above(collection, &needed)?;
             }
             // Users' garbage can still go: a full disk may be the reason why there is no leader.
