@@ -335,8 +335,8 @@ impl Cluster {
     pub fn expiry_in(&self, ttl: Duration) -> BoxFuture<'_, Result<u64, ClusterError>> {
         Box::pin(async move {
             let link = self.link()?;
-            clock::learn_time(&link).await?;
-            Ok(self.time_in(ttl))
+            let now_ms = clock::fresh_time_ms(&link).await?;
+            Ok(now_ms.saturating_add(ttl.as_millis().try_into().unwrap_or(u64::MAX)))
         })
     }
 

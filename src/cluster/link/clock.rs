@@ -42,7 +42,7 @@ const MASTER_POLL_INTERVAL_MS: u64 = 10_000;
 /// How often a worker or leecher polls each master.
 const MEMBER_POLL_INTERVAL_MS: u64 = 600_000;
 /// How often a worker or leecher polls each master while a clock is wrong.
-const SKEWED_POLL_INTERVAL_MS: u64 = 60_000;
+const SKEWED_POLL_INTERVAL_MS: u64 = 10_000;
 /// How often a master that does not answer is polled, once a majority of the clocks is known.
 const UNANSWERED_POLL_INTERVAL_MS: u64 = 5_000;
 /// How often a master saves its confirmed time.
@@ -77,7 +77,7 @@ pub fn warnings(link: &Link) -> Vec<String> {
         warnings.push(format!(
             "the log's time is {span} ahead of the masters' clocks, because a master's clock was \
              ahead earlier; it runs at half speed until the clocks catch up. If it is more than \
-             {} ahead, upgrade all masters, which then set it back",
+             {} ahead, masters set it back once none of them runs 0.2.0 or earlier",
             time::span(MAX_LOG_AHEAD_MS)
         ));
     }
@@ -241,8 +241,24 @@ pub async fn compare(link: Arc<Link>) {
     }
 }
 
+/// The cluster's time, for an expiry. Workers and leechers ask the leader, which will judge it:
+/// the masters' clocks may have been set since the last poll.
+pub(crate) async fn fresh_time_ms(link: &Link) -> Result<u64, ClusterError> {
+    if link.master.is_none()
+        && let Some(leader) = link.leader()
+        && link.net.peers().is_connected(&leader)
+        && let Ok(Some(reading)) = request_time(&link.net, leader).await
+    {
+        link.clock.record(leader, Some(reading));
+        return Ok(reading.cluster_ms);
+    }
+
+    learn_time(link).await?;
+    Ok(link.clock.now_ms())
+}
+
 /// Makes sure that a member which has just started knows the time of a master.
-pub(crate) async fn learn_time(link: &Link) -> Result<(), ClusterError> {
+async fn learn_time(link: &Link) -> Result<(), ClusterError> {
     let is_known = || link.clock.clocks().is_known();
     if is_known() {
         return Ok(());

@@ -313,9 +313,13 @@ impl Registry {
     }
 
     fn author(&self) -> Author {
+        let clusters_ms = |cluster: &Cluster| cluster.time_in(Duration::ZERO);
         Author {
             peer: self.content.repo().peer_id(),
-            now_ms: time::unix_ms(),
+            now_ms: self
+                .cluster
+                .as_ref()
+                .map_or_else(time::unix_ms, clusters_ms),
         }
     }
 }
