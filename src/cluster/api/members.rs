@@ -343,8 +343,8 @@ impl Cluster {
         }
         if !force && !answers(&link, peer).await {
             let message = format!(
-                "no master or worker is called {peer} (`ipfs-kit cluster peers` lists them), and \
-                 no leecher of that name answers; if it is an offline leecher, pass `--force`"
+                "{peer} is no master or worker (`ipfs-kit cluster peers` lists them), and does \
+                 not answer as a leecher; if it is an offline leecher, pass `--force`"
             );
             return Err(ClusterError::Refused {
                 kind: Kind::NotFound,

@@ -42,7 +42,8 @@ pub enum CertError {
     },
     /// The certificate has expired.
     #[error(
-        "the certificate of {peer} expired at {}; join again with a new token",
+        "the certificate of {peer} expired at {}; join again with a new token, or set the \
+         masters' clocks if that time has not come yet",
         utc(*.expires_ms)
     )]
     Expired {
