@@ -10,6 +10,7 @@ use std::{
 };
 
 use ipfs_kit_common::base::time;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// Tells the child its seed and its folder.
 const SEED: &str = "SIMULATION_CHILD_SEED";
@@ -30,6 +31,17 @@ pub fn child() -> Option<(u64, PathBuf)> {
 /// The name of the running test.
 pub fn test_name() -> String {
     thread::current().name().unwrap().to_owned()
+}
+
+/// Gives this thread's children a core of their own. Each stays on the core where it starts, so
+/// two might share one.
+pub fn take_core(job: usize) {
+    let allowed = sched_getaffinity(None).unwrap();
+    let cores = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
+
+    let mut own = CpuSet::new();
+    own.set(cores.cycle().nth(job).unwrap());
+    sched_setaffinity(None, &own).unwrap();
 }
 
 /// Runs `test` as a child, and returns the last line of its output. The error has the violation,

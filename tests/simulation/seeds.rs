@@ -58,10 +58,15 @@ fn run_all(seeds: Vec<u64>, jobs: usize) {
 
     let next_seed = || seeds.lock().unwrap().next();
     thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
+        for job in 0..jobs {
+            let failures = &failures;
+            let test = &test;
+            scope.spawn(move || {
+                if jobs > 1 {
+                    runner::take_core(job);
+                }
                 while let Some(seed) = next_seed() {
-                    let failure = runner::run(&test, seed).err();
+                    let failure = runner::run(test, seed).err();
                     failures.lock().unwrap().extend(failure);
                 }
             });

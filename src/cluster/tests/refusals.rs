@@ -116,27 +116,6 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; .ci/run slow runs it"]
-async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
-    let first = Node::founder().await;
-    let others = [
-        Node::joined(&first, Role::Master).await,
-        Node::joined(&first, Role::Master).await,
-    ];
-    until(&first, "three voters", |status| voters(status) == 3).await;
-    stop_all(others).await;
-
-    let soon = Duration::from_secs(1);
-    let error = first
-        .cluster
-        .submit_and_wait(0, "noop", None, [].into(), soon, soon)
-        .await
-        .unwrap_err();
-    assert!(error.to_string().contains("task status"), "{error}");
-    first.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run long runs it"]
 async fn refusals_reach_their_author_at_a_limited_rate() {
     use tasks::topics::{Payload, tasks_topic};

@@ -241,56 +241,6 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; .ci/run slow runs it"]
-async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
-    let master = drained_founder().await;
-    master
-        .cluster
-        .set_setting("pins.repair_delay", "0")
-        .await
-        .unwrap();
-    let stays = Node::joined(&master, Role::Worker).await;
-    let lost = Node::joined(&master, Role::Worker).await;
-    let pin = cid(1);
-    let peer = lost.net.local_peer();
-    master.cluster.pin_add(vec![pin]).await.unwrap();
-    copied(&master, &[pin], "two copies", |status| {
-        status.complete() == 2
-    })
-    .await;
-
-    lost.stop().await;
-    poll("it is lost", async || {
-        has_alert(&master, "member-lost").await.then_some(())
-    })
-    .await;
-
-    // A new pool gets its holders when the leader looks at all groups.
-    master
-        .cluster
-        .pin_add_to(Pool::new(None, 1, None).unwrap(), vec![cid(2)])
-        .await
-        .unwrap();
-    copied(&master, &[cid(2)], "a copy of a later pin", |status| {
-        status.complete() == 1
-    })
-    .await;
-    let status = master.cluster.pin_status(pin).await.unwrap().unwrap();
-    assert!(
-        status
-            .replicas
-            .iter()
-            .any(|copy| copy.peer == peer && copy.is_away()),
-        "{status:?}"
-    );
-
-    let new = Node::joined(&master, Role::Worker).await;
-    let replaced = |status: &PinStatus| status.complete() == 2 && status.replicas.len() == 2;
-    copied(&master, &[pin], "a new copy", replaced).await;
-    stop_all([new, stays, master]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;

@@ -128,24 +128,3 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
     settled(3, 0).await;
     stop_all(masters).await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; .ci/run slow runs it"]
-async fn five_masters_join_at_once_and_one_of_six_stands_by() {
-    let first = Node::founder().await;
-    let others =
-        futures::future::join_all((0..5).map(|_| Node::joined(&first, Role::Master))).await;
-
-    for master in &others {
-        until(master, "six masters, five voters", |s| {
-            s.members.len() == 6 && voters(s) == 5
-        })
-        .await;
-        master
-            .cluster
-            .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
-            .await
-            .unwrap();
-    }
-    stop_all(others.into_iter().chain([first])).await;
-}

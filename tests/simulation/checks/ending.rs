@@ -53,6 +53,17 @@ async fn check_recovery(world: &World, chance: &mut Chance) {
     let master = world.any_master(chance);
     let leecher = world.members.last().unwrap();
 
+    let have_ended = async || tasks::have_ended(world, master).await;
+    world
+        .eventually("all tasks and jobs have ended", REPAIR_TIME, have_ended)
+        .await;
+
+    // Jobs keep their inputs, beyond the users' budget and the expiry of pins.
+    let are_removed = async || remove_jobs(master).await;
+    world
+        .eventually("all jobs are removed", REPAIR_TIME, are_removed)
+        .await;
+
     let have_copies = async || {
         let ledger = world.ledger.borrow();
         ledger
@@ -61,10 +72,6 @@ async fn check_recovery(world: &World, chance: &mut Chance) {
     };
     world
         .eventually("all holds have their copies", REPAIR_TIME, have_copies)
-        .await;
-    let have_ended = async || tasks::have_ended(world, master).await;
-    world
-        .eventually("all tasks and jobs have ended", REPAIR_TIME, have_ended)
         .await;
     holds::check_listing(world, master).await;
 
@@ -122,19 +129,24 @@ async fn remove_users_content(world: &World) {
     }
 }
 
+/// That includes the jobs whose submission had no answer, which may still run.
+async fn remove_jobs(master: &Member) -> Reply<()> {
+    let listed = master.get("/api/v2/jobs", &[]).await?;
+    let jobs = list(&listed["jobs"]);
+    for job in jobs {
+        let id = text(&job["id"]);
+        let _ = master.kubo("/api/v2/jobs/cancel", &[("id", &id)]).await;
+        master.kubo("/api/v2/jobs/rm", &[("id", &id)]).await?;
+    }
+    require(jobs.is_empty(), || listed.to_string())
+}
+
 async fn remove_clusters_content(world: &World) {
     let master = &world.members[0];
     world.ledger.borrow_mut().release_all();
     note!("removing all content");
 
     let remove_all = async || {
-        let jobs = master.get("/api/v2/jobs", &[]).await?;
-        for job in list(&jobs["jobs"]) {
-            let id = text(&job["id"]);
-            let _ = master.kubo("/api/v2/jobs/cancel", &[("id", &id)]).await;
-            master.kubo("/api/v2/jobs/rm", &[("id", &id)]).await?;
-        }
-
         for kind in ["dataset", "model"] {
             let names = master.get("/api/v2/registry", &[("kind", kind)]).await?;
             for version in list(&names["versions"]) {

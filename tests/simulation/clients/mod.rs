@@ -107,7 +107,7 @@ async fn make(world: &World, call: Call, member: &Member, chance: &mut Chance) -
             versions::push_dataset(world, member, bytes, chance).await
         }
         Call::Pull => pins::pull_any(world, member, chance).await,
-        Call::Collect => collect(member).await,
+        Call::Collect => collect(world, member).await,
         Call::Fill => pins::fill(world, member, chance).await,
         Call::Task => work::submit_task(world, member, chance).await,
         Call::Job => work::submit_job(world, member, chance).await,
@@ -131,10 +131,19 @@ async fn room_for_content(world: &World, chance: &mut Chance) -> Reply<u64> {
     Ok(bytes)
 }
 
-async fn collect(member: &Member) -> Reply<String> {
+/// `repo gc`. A leecher that is away from its cluster deletes what its user says, with a warning,
+/// so that user waits for the end of a fault.
+async fn collect_locally(world: &World, member: &Member) -> Reply<String> {
+    let may_be_away = member.role() == Role::Leecher && !world.is_calm_since(now());
+    require(!may_be_away, || "the leecher may be away".into())?;
+
+    let removed = member.kubo("/api/v0/repo/gc", &[]).await?;
+    Ok(format!("{} blocks", removed.len()))
+}
+
+async fn collect(world: &World, member: &Member) -> Reply<String> {
     if member.role() != Role::Master {
-        let removed = member.kubo("/api/v0/repo/gc", &[]).await?;
-        return Ok(format!("{} blocks", removed.len()));
+        return collect_locally(world, member).await;
     }
 
     let reply = member.post("/api/v2/cluster/gc", json!({})).await?;

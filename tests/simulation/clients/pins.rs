@@ -213,6 +213,6 @@ pub async fn fill(world: &World, member: &Member, chance: &mut Chance) -> Reply<
         remove_local_pin(world, member, &folder.dag.root).await?;
     }
 
-    member.kubo("/api/v0/repo/gc", &[]).await?;
+    super::collect_locally(world, member).await?;
     added.map(|()| format!("{bytes} bytes"))
 }
