@@ -65,10 +65,11 @@ async fn check_recovery(world: &World, chance: &mut Chance) {
         .await;
 
     let have_copies = async || {
-        let ledger = world.ledger.borrow();
-        ledger
-            .cluster_holds()
-            .try_for_each(|hold| health::has_copies(world, hold))
+        let copied = all_are_copied(world);
+        if copied.is_err() {
+            remove_restored_pins(world, master).await?;
+        }
+        copied
     };
     world
         .eventually("all holds have their copies", REPAIR_TIME, have_copies)
@@ -105,6 +106,27 @@ async fn check_recovery(world: &World, chance: &mut Chance) {
     {
         violation!("after the faults, a push fails: {error}");
     }
+}
+
+fn all_are_copied(world: &World) -> Reply<()> {
+    let ledger = world.ledger.borrow();
+    let mut holds = ledger.cluster_holds();
+    holds.try_for_each(|hold| health::has_copies(world, hold))
+}
+
+/// Removing an update that is not copied yet restores the old pin, beyond the users' budget.
+async fn remove_restored_pins(world: &World, master: &Member) -> Reply<()> {
+    let replaced = world.ledger.borrow().replaced_roots.clone();
+    if replaced.is_empty() {
+        return Ok(());
+    }
+
+    let listed = holds::listed_pins(master).await?;
+    for root in listed.intersection(&replaced) {
+        let request = json!({"cids": [root]});
+        master.post("/api/v2/cluster/pins/rm", request).await?;
+    }
+    Ok(())
 }
 
 /// Removes the local pins and folders that failed calls have left.

@@ -86,6 +86,8 @@ pub struct Ledger {
     pub cluster_blocks: BTreeSet<Cid>,
     /// Those of them that were added on the leecher, and so stay its user's own there.
     pub leechers_blocks: BTreeSet<Cid>,
+    /// The roots that updates have moved pins away from.
+    pub replaced_roots: BTreeSet<String>,
 }
 
 /// Records a hold whose call has succeeded.

@@ -121,6 +121,7 @@ pub async fn update(world: &World, member: &Member, chance: &mut Chance) -> Repl
     ledger.give_back(&parts);
     let root = root?;
     ledger.release(old, &Owner::Pin);
+    ledger.replaced_roots.insert(old.clone());
     Ok(format!("{old} to {root}"))
 }
 
