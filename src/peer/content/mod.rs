@@ -155,6 +155,10 @@ impl Content {
     /// announced.
     #[doc(hidden)]
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
+        if let Some(exchange) = &exchange {
+            exchange.list_strays_in(repo.pins());
+        }
+
         Content {
             repo,
             exchange,

@@ -21,6 +21,7 @@ use super::{
     message::{IncomingMessage, RawBlock, Version, WantlistEntry, decode_all},
     server::SizedEntry,
     service::Inner,
+    strays::Arrival,
 };
 use crate::{
     base::{Block, BlockError, Cid, Codec, PeerId, heavy, time},
@@ -434,10 +435,7 @@ pub(super) async fn handle_blocks(
         return;
     }
 
-    inner
-        .fetching()
-        .storing
-        .extend(storing.iter().map(|cid| *cid.hash()));
+    inner.begin_storing(&storing);
     store_and_deliver(inner, peer, wanted, at).await;
 }
 
@@ -476,8 +474,16 @@ async fn store_and_deliver(
         blocks.push(new);
     }
 
-    inner.note_sender(&peer, &data);
-    match inner.blocks.put_fetched(blocks).await {
+    let is_from_member = inner.is_member(&peer);
+    let mut arrivals = Vec::new();
+    if let Some(is_from_member) = is_from_member {
+        inner.note_sender(is_from_member, &data);
+        arrivals.extend(blocks.iter().map(Arrival::of));
+    }
+
+    let stored = inner.blocks.put_fetched(blocks).await;
+    inner.strays.note_put(&arrivals, stored.is_ok());
+    match stored {
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.
         Err(error @ StoreError::Limit { .. }) => {
@@ -503,5 +509,12 @@ async fn store_and_deliver(
             .counters
             .duplicates
             .add((count - still_wanted) as u64, 0);
+    }
+
+    if let Some(is_from_member) = is_from_member {
+        let listing = inner.strays.list(&inner.blocks, &arrivals, is_from_member);
+        if let Err(error) = listing.await {
+            warn!(%error, "failed to record the root of fetched content");
+        }
     }
 }

@@ -24,6 +24,7 @@ pub mod server;
 pub mod service;
 pub mod session;
 pub mod stat;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod waiters;

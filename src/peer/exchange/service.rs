@@ -24,6 +24,7 @@ use super::{
     search::search,
     server::{BitswapServer, ServerLimits},
     stat::{Counters, Ledger},
+    strays::Strays,
     waiters::{Outcome, RemovedWaiters, Waiters},
     wantlist,
 };
@@ -36,7 +37,7 @@ use crate::{
         Candidate, Routing,
         http::{HttpOptions, HttpRouting, is_endpoint},
     },
-    store::Blocks,
+    store::{Blocks, pins::Pins},
 };
 
 /// Capacity of the queue of inbound streams.
@@ -89,6 +90,7 @@ pub(super) struct Inner {
     pub(super) fetched_bytes: AtomicU64,
     /// On a member, the latest blocks that peers outside its cluster have sent.
     from_outside: Mutex<LruCache<Fingerprint, ()>>,
+    pub(super) strays: Strays,
 }
 
 /// The Bitswap client and the waiters for blocks.
@@ -144,6 +146,7 @@ impl Exchange {
             reply_writers: Mutex::default(),
             inbound_limits: Arc::default(),
             from_outside: Mutex::new(LruCache::sparse(MAX_FROM_OUTSIDE)),
+            strays: Strays::new(),
             counters: Counters::default(),
             fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
@@ -205,6 +208,11 @@ impl Exchange {
     pub(crate) fn is_from_outside(&self, cid: &Cid) -> bool {
         let block = Fingerprint::of(cid);
         self.inner.from_outside.lock().contains(&block)
+    }
+
+    /// Says where a member lists its [`Strays`].
+    pub(crate) fn list_strays_in(&self, pins: &Pins) {
+        self.inner.strays.list_in(pins);
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one
@@ -344,6 +352,9 @@ impl Inner {
     fn remove_waiter(self: &Arc<Self>, session: SessionId, cid: &Cid, id: u64) {
         let actions = {
             let mut fetching = self.fetching();
+            if fetching.storing.contains(cid.hash()) && fetching.waiters.has(cid.hash()) {
+                self.strays.abandon(cid);
+            }
             if !fetching.waiters.remove(session, cid, id) {
                 return;
             }
@@ -351,6 +362,17 @@ impl Inner {
             fetching.client.take_actions()
         };
         self.run_actions(actions);
+    }
+
+    /// Notes that these received blocks are being stored.
+    pub(super) fn begin_storing(&self, cids: &[Cid]) {
+        let mut fetching = self.fetching();
+        for cid in cids {
+            fetching.storing.insert(*cid.hash());
+            if !fetching.waiters.has(cid.hash()) {
+                self.strays.abandon(cid);
+            }
+        }
     }
 
     /// Delivers stored blocks from `peer` to their waiters. Returns how many were still wanted.
@@ -384,13 +406,14 @@ impl Inner {
         still_wanted.into_iter().filter(|f| *f).count()
     }
 
-    /// Records for [`Exchange::is_from_outside`] that `peer` has sent these blocks.
-    pub(super) fn note_sender(&self, peer: &PeerId, blocks: &[(Cid, Bytes)]) {
-        if self.routing.placements().is_none() {
-            return;
-        }
+    /// Whether `peer` is a member of this node's cluster; `None` outside a cluster.
+    pub(super) fn is_member(&self, peer: &PeerId) -> Option<bool> {
+        self.routing.placements()?;
+        Some(self.net.filter().admitted().peers.contains(peer))
+    }
 
-        let is_member = self.net.filter().admitted().peers.contains(peer);
+    /// Records for [`Exchange::is_from_outside`] who has sent these blocks.
+    pub(super) fn note_sender(&self, is_member: bool, blocks: &[(Cid, Bytes)]) {
         let mut from_outside = self.from_outside.lock();
         for (cid, _) in blocks {
             if is_member {

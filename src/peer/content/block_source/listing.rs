@@ -75,11 +75,21 @@ impl BlockSource {
     /// Lists a root above a block that was fetched into the store.
     pub(super) async fn list_fetched(&self, cid: &Cid, origin: Origin) {
         let Some(listing) = &self.listing else { return };
-        if self.reader.is_some() || self.root == Cid::default() || listing.is_done.load(Relaxed) {
+        if self.reader.is_some() || self.root == Cid::default() {
+            return;
+        }
+
+        // Nothing need hold the root of the cluster's work, so a sweep may have taken it.
+        let lacks_root =
+            listing.is_for_cluster && self.blocks.has(&self.root).await.ok() == Some(false);
+        if listing.is_done.load(Relaxed) && !lacks_root {
             return;
         }
 
         let writing = async {
+            if lacks_root {
+                return self.list_alone(&listing.pins, cid).await;
+            }
             if !listing.is_for_cluster && origin == Origin::Cluster {
                 return self.list_read(listing, cid).await;
             }
@@ -87,7 +97,7 @@ impl BlockSource {
             if listing.is_done.swap(true, Relaxed) {
                 Ok(())
             } else if listing.is_for_cluster {
-                self.list_for_cluster(&listing.pins).await
+                self.list_cached(&listing.pins, self.root).await
             } else {
                 listing.pins.list_root(BlockClass::User, self.root).await
             }
@@ -97,14 +107,14 @@ impl BlockSource {
         }
     }
 
-    async fn list_for_cluster(&self, pins: &Pins) -> Result<(), StoreError> {
-        pins.list_spare(self.root, SpareReason::Cached).await?;
-        if pins.is_saved(BlockClass::Spare, &self.root)? {
+    async fn list_cached(&self, pins: &Pins, root: Cid) -> Result<(), StoreError> {
+        pins.list_spare(root, SpareReason::Cached).await?;
+        if pins.is_saved(BlockClass::Spare, &root)? {
             return Ok(());
         }
 
         // Otherwise a crash would leave the blocks below the root on the disk for good.
-        let links = self.blocks.links(&self.root).await?;
+        let links = self.blocks.links(&root).await?;
         if links.is_some_and(|links| !links.is_empty()) {
             pins.save_lists().await?;
         }
@@ -122,11 +132,17 @@ impl BlockSource {
 
         if has_root && (*cid == self.root || pins.spare_reason(&self.root)?.is_some()) {
             listing.read_root.get_or_init(|| pins.under_way(&self.root));
-            pins.list_spare(self.root, SpareReason::Cached).await
-        } else if self.blocks.has(cid).await? {
-            pins.list_spare(*cid, SpareReason::Cached).await
+            self.list_cached(pins, self.root).await
         } else {
-            Ok(())
+            self.list_alone(pins, cid).await
         }
+    }
+
+    /// Lists a block as a root of its own, if it is stored.
+    async fn list_alone(&self, pins: &Pins, cid: &Cid) -> Result<(), StoreError> {
+        if self.blocks.has(cid).await? {
+            pins.list_spare(*cid, SpareReason::Cached).await?;
+        }
+        Ok(())
     }
 }

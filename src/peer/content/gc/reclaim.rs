@@ -147,8 +147,14 @@ impl Content {
     async fn prune(&self, class: BlockClass, rows: &[ListedRoot]) -> Result<(), ContentError> {
         let blocks = self.repo.blocks();
 
+        // A fetch lists its root before it stores it.
+        let under_way: HashSet<Cid> = match class {
+            BlockClass::Spare => self.repo.pins().roots_under_way().into_iter().collect(),
+            _ => HashSet::new(),
+        };
+
         let mut stale = Vec::new();
-        for row in rows {
+        for row in rows.iter().filter(|row| !under_way.contains(&row.root)) {
             let is_inline_leaf =
                 row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
             let has_record = blocks.is_archived(&row.root) || blocks.has(&row.root).await?;

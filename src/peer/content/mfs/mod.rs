@@ -177,6 +177,7 @@ impl Mfs {
     {
         // The dry run's `AddGuard` protects the fetched blocks from garbage collection.
         let mut _dry_run = None;
+        let mut missing = Vec::new();
         for _ in 0..MAX_DRY_RUNS {
             let sweep_guard = match linked {
                 Some((cid, generation)) => Some(self.content.block_sweeps(&cid, generation).await?),
@@ -184,13 +185,20 @@ impl Mfs {
             };
             match edit(self.begin(flush).await?).await {
                 Ok((tx, output)) => return self.commit(tx).await.map(|_| output),
-                Err(ContentError::NotFoundOffline { .. }) => drop(sweep_guard),
+                Err(ContentError::NotFoundOffline { cid }) => missing.push(cid),
                 Err(error) => return Err(error),
             }
+            drop(sweep_guard);
 
             _dry_run = Some(edit(self.transaction(flush, None)?).await?);
         }
 
+        // A block that is fetched and still missing has found no space.
+        if let [.., earlier, last] = &missing[..]
+            && earlier == last
+        {
+            return Err(ContentError::NotStored { cid: last.clone() });
+        }
         Err(MfsError::Changed {
             path: "a parent directory".into(),
         }

@@ -1,5 +1,7 @@
 //! Written stories, for behaviour that takes long only because it waits for timers.
 
+mod strays;
+
 use std::time::Duration;
 
 use futures::future::{join, join_all};
