@@ -41,7 +41,7 @@ lay_out() {
   "$BIN" completions bash >"$share/bash-completion/completions/ipfs-kit"
   "$BIN" completions zsh >"$share/zsh/site-functions/_ipfs-kit"
   "$BIN" completions fish >"$share/fish/vendor_completions.d/ipfs-kit.fish"
-  install -Dm644 -t "$PREFIX/lib/systemd/system" "$ROOT/deploy/systemd/ipfs-kit.service"
+  install -Dm644 -t "$PREFIX/lib/systemd/system" "$ROOT"/deploy/systemd/ipfs-kit{.service,-backup.service,-backup.timer}
   install -Dm644 "$ROOT/deploy/systemd/sysusers.conf" "$PREFIX/lib/sysusers.d/ipfs-kit.conf"
   install -Dm644 -t "$share/ipfs-kit" "$ROOT"/deploy/{systemd/daemon.yaml,monitoring/{alerts.yml,dashboard.json}}
   install -Dm644 -t "$share/doc/ipfs-kit" "$ROOT"/{README.md,CHANGELOG.md,LICENSE-MIT,LICENSE-APACHE}

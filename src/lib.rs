@@ -37,6 +37,7 @@
 #[macro_use]
 extern crate ipfs_kit_common;
 
+mod backup;
 #[doc(hidden)]
 pub mod cli;
 mod mcp;

@@ -40,6 +40,7 @@ const ELSEWHERE: &[&str] = &[
     "cluster set-role",
     "cluster transfer-leader",
     "cluster leave",
+    "cluster backups",
     "cluster recover",
     "cluster restore",
     "cluster pin rm",

@@ -742,6 +742,24 @@ fn members(printed: &mut Printed) {
     printed.run(&["--api-url", &masters[0].api], "cluster alerts", &[]);
 }
 
+fn backups_with_content(printed: &mut Printed, master: &Daemon, at: &dyn Fn(&str) -> PathBuf) {
+    let api = ["--api-url", &master.api[..]];
+    let folder = at("backups").to_str().unwrap().to_owned();
+    let weights = write_file(&at("saved weights"), "weights");
+    master.json(&["model", "push", "saved", &weights, "--alias", "best"]);
+
+    for _ in 0..2 {
+        printed.run(&api, "cluster backup", &["--with-content", &folder]);
+    }
+    printed.run(&api, "cluster status", &[]);
+    printed.run(&api, "cluster restore", &["--with-content", &folder]);
+
+    for command in ["ls", "show", "verify"] {
+        printed.run(&[], &format!("cluster backups {command}"), &[&folder]);
+    }
+    printed.run(&[], "cluster backups prune", &[&folder, "--keep", "1"]);
+}
+
 /// Jobs, backup and recovery in a cluster of one.
 fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let settings = write_file(
@@ -843,6 +861,7 @@ fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             .fails(&["cluster", "backup", &backup])
             .contains("exists")
     );
+    backups_with_content(printed, &lonely, at);
 
     printed.run(&["--api-url", &lonely.api], "shutdown", &[]);
     let repo = lonely.kill();

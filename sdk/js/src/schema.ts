@@ -1665,6 +1665,11 @@ export interface components {
     NamedStatus: {
       /** Last log index that the answering master has applied */
       applied: number
+      /**
+       * Age of the last complete backup with content; null without one, or without a leader
+       * @default null
+       */
+      backup_age_seconds: number | null
       /** ID of the cluster */
       cluster: string
       /** Last committed Raft log index */
@@ -2437,6 +2442,23 @@ export interface components {
       done: string
       /** Name of the backend */
       name: string
+    }
+    /** The reply to a step of a restore. */
+    RestoreReply: {
+      /** What was not restored, and why */
+      failures: string[]
+      /** ID of an upload, which continues at `/api/v1/uploads/blocks` */
+      id: string
+      /** Number of metadata records in the page */
+      records: number
+      /** Names of the settings that were set */
+      settings: string[]
+      /** Names of the API tokens that were added */
+      tokens: string[]
+      /** CIDs of the blocks that the upload wants */
+      wanted: string[]
+      /** What was restored with a difference */
+      warnings: string[]
     }
     /** The role of a cluster member. A node without a cluster is a plain peer and has none. */
     Role: 'master' | 'worker' | 'leecher'
@@ -5890,6 +5912,10 @@ export interface components {
       'GET /api/v2/cluster/backup': {
         request: unknown
       }
+      /** Take a step of a backup with content */
+      'POST /api/v2/cluster/backup/step': {
+        request: unknown
+      }
       /** Show the cluster's settings */
       'GET /api/v2/cluster/config': {
         request: unknown
@@ -6182,6 +6208,11 @@ export interface components {
       'GET /api/v2/cluster/resources': {
         request: unknown
         json: components['schemas']['ClusterResources']
+      }
+      /** Take a step of a restore with content */
+      'POST /api/v2/cluster/restore/step': {
+        request: unknown
+        json: components['schemas']['RestoreReply']
       }
       /** Change a member's role */
       'POST /api/v2/cluster/set-role': {

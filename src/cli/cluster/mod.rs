@@ -1,5 +1,6 @@
 //! `cluster`: creates a cluster, shows its state, makes tokens and changes its members.
 
+mod backups;
 mod gc;
 mod invitation;
 mod leechers;

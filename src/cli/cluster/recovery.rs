@@ -1,21 +1,28 @@
-//! The subcommands of `cluster` for the loss of masters: `backup`, `recover` and `restore`.
+//! The subcommands of `cluster` for the loss of machines: `backup`, `recover` and `restore`.
 
 use std::{
     io::Write,
     path::{Path, PathBuf},
 };
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
+use tempfile::NamedTempFile;
 
-use super::TimingName;
+use super::{
+    TimingName,
+    backups::{self, AccessArgs, BackupsCommand, Screen, is_bucket, labelled},
+};
 use crate::{
+    backup::{self, Restored, Saved},
+    base::{Role, units::plural},
     cli::{
         Context, Failure, Need, json_help,
         output::{
             self,
             part_file::{PRIVATE, PartFile},
+            progress::ProgressArg,
         },
         reach,
     },
@@ -26,17 +33,24 @@ use crate::{
 /// Recovery from the loss of masters.
 #[derive(Subcommand, Debug)]
 pub enum RecoveryCommand {
-    /// Write the cluster's state and key into a new file; needs a master's daemon
+    /// Back up the cluster, with or without its content; needs a master's daemon
     #[command(after_help = json_help::<BackupOutput>("\
-Keep the file secret: it lets any node join as a master. It contains members, settings, tokens,
-pins, pin requests, tasks, jobs, and the versions and aliases of datasets and models. To back up
-content and metadata records, run `repo export` on the members.
+Every backup has the cluster's state and key, so keep it secret: it lets any node join as a master.
+With --with-content, it also has the metadata records and all content of one moment. Only blocks
+that the destination lacks are read, also after an interruption. The exit code is 1 if content is
+missing. The access key of a bucket comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a web
+identity, a container's role, or AWS_PROFILE.
 
 Examples:
-  ipfs-kit cluster backup monday.cluster"))]
-    Backup {
-        /// File to create
-        file: PathBuf,
+  ipfs-kit cluster backup --with-content backups
+  ipfs-kit cluster backup monday.cluster              only the state"))]
+    Backup(BackupArgs),
+    /// List, verify and prune backups with content; needs no daemon
+    #[command(after_help = "Examples:
+  ipfs-kit cluster backups ls /backup/cluster")]
+    Backups {
+        #[command(subcommand)]
+        command: BackupsCommand,
     },
     /// Continue with this master alone, after permanently losing the majority of the masters
     #[command(after_help = json_help::<RecoveryOutput>("\
@@ -55,25 +69,81 @@ Examples:
         #[arg(long, value_enum)]
         timing: Option<TimingName>,
     },
-    /// Make this node the first master of the cluster in a backup, after all masters were lost
-    #[command(after_help = json_help::<RecoveryOutput>("\
-The repo must not belong to a cluster, and its daemon must be stopped. Workers find the new master
-when they are started with `daemon --join ADDR` and a new token.
+    /// Restore a backup's content into a running cluster, or its state as a new first master
+    #[command(after_help = json_help::<RestoreOutput>("\
+With --with-content or --only, it needs a master's daemon. It adds what the cluster lacks, removes
+nothing, and can be repeated. The exit code is 1 if anything is missing.
+
+Otherwise it makes this node the first master of the saved cluster, after all masters were lost. The
+repo must not belong to a cluster, and its daemon must be stopped. Workers find the new master when
+they are started with `daemon --join ADDR` and a new token.
 
 Examples:
+  ipfs-kit cluster restore --with-content /backup/cluster
+  ipfs-kit cluster restore --only model:net@3 /backup/cluster
   ipfs-kit cluster restore monday.cluster"))]
-    Restore {
-        /// File written by `cluster backup`
-        file: PathBuf,
-    },
+    Restore(RestoreArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct BackupArgs {
+    /// File to create; with --with-content, a folder or s3://BUCKET/PREFIX to add the backup to
+    #[arg(value_name = "DEST")]
+    file: PathBuf,
+    /// Save the content and the metadata records too
+    #[arg(long)]
+    with_content: bool,
+    /// Write to a bucket without --key-file; whoever reads it can join as a master
+    #[arg(long, requires = "with_content", conflicts_with = "key_file")]
+    unencrypted: bool,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    progress: ProgressArg,
+}
+
+#[derive(Args, Debug)]
+pub struct RestoreArgs {
+    /// The file, folder or s3://BUCKET/PREFIX that `cluster backup` has written
+    #[arg(value_name = "SOURCE")]
+    file: PathBuf,
+    /// Restore pins, versions, metadata, settings and API tokens into the running cluster
+    #[arg(long)]
+    with_content: bool,
+    /// Restore only this: a pin's CID or name, dataset:NAME[@VERSION] or model:NAME[@VERSION]
+    #[arg(long, value_name = "WHAT")]
+    only: Vec<String>,
+    /// The ID or number of a backup with content [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
+    progress: ProgressArg,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct BackupOutput {
-    /// Path of the backup
+    /// Path or URL of the backup
     file: String,
-    /// Size of the backup in bytes
+    /// Bytes that were written
     size: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<Saved>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct RestoreOutput {
+    /// ID of the cluster
+    cluster: String,
+    /// Peer ID of a master that was removed
+    removed: Vec<String>,
+    /// The cluster's new epoch, which is the first part of the node IDs of members that join from
+    /// now on; absent when content is restored
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epoch: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<Restored>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -89,7 +159,11 @@ struct RecoveryOutput {
 
 pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Failure> {
     match command {
-        RecoveryCommand::Backup { file } => backup(&file, context).await,
+        RecoveryCommand::Backup(args) if args.with_content => {
+            Box::pin(backup_content(args, context)).await
+        }
+        RecoveryCommand::Backup(args) => backup_state(args, context).await,
+        RecoveryCommand::Backups { command } => Box::pin(backups::run(command, context)).await,
         RecoveryCommand::Recover { confirm: false, .. } => Err(Failure::new(
             "recovery removes all other masters from the cluster; if they are permanently lost, \
              run the command again with `--confirm`",
@@ -107,28 +181,192 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
             };
             finish(repo, recovered, context).await
         }
-        RecoveryCommand::Restore { file } => {
-            let repo = open(context).await?;
-            let restored = Cluster::restore(&repo, &file).await;
-            finish(repo, restored, context).await?;
-
-            context.note(
-                "a backup has no content or metadata records; restore those of lost members with \
-                 `ipfs-kit repo import`",
-            );
-            context.note(
-                "members, tokens and privacy are as at the time of the backup; repeat later \
-                 removals and revocations, and check `ipfs-kit cluster status`",
-            );
-            Ok(())
+        RecoveryCommand::Restore(args) if args.with_content || !args.only.is_empty() => {
+            Box::pin(restore_content(args, context)).await
         }
+        RecoveryCommand::Restore(args) => Box::pin(restore_state(args, context)).await,
     }
 }
 
-async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
+/// The name of a destination, which is text.
+fn name_of(path: &Path) -> Result<&str, Failure> {
+    let invalid = || Failure::new("invalid destination: expected a name in UTF-8");
+    path.to_str().ok_or_else(invalid)
+}
+
+async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failure> {
+    let name = name_of(&args.file)?;
+    if is_bucket(name) && args.access.key_file.is_none() && !args.unencrypted {
+        return Err(Failure::new(
+            "a backup has the cluster's key, with which any node can join as a master. Encrypt it \
+             with `--key-file FILE`, which `age-keygen -o FILE` makes, or pass `--unencrypted`",
+        ));
+    }
+
+    let destination = args.access.destination(name, context)?;
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    if client.cluster_status().await?.me.role != Role::Master {
+        return Err(Failure::new(
+            "only a master makes backups; run the command on one",
+        ));
+    }
+    let destination = destination.open_or_create().await?;
+
+    let screen = Screen::new(context, args.progress, "saved");
+    let saved = backup::save(&client, &destination, &screen).await?;
+    drop(screen);
+
+    let text = format!(
+        "backup {} in {name}: {}, {} and {}, {} in all\nread {}, wrote {}{}{}",
+        saved.backup,
+        plural(saved.pins, "pin"),
+        plural(saved.versions, "version"),
+        plural(saved.records, "metadata record"),
+        output::bytes(saved.bytes),
+        output::bytes(saved.read_bytes),
+        output::bytes(saved.written_bytes),
+        labelled("left out", &saved.left_out),
+        labelled("incomplete", &saved.incomplete),
+    );
+    let is_complete = saved.incomplete.is_empty();
+    let output = BackupOutput {
+        file: name.into(),
+        size: saved.written_bytes,
+        content: Some(saved),
+    };
+    context.show(&output, || text)?;
+
+    if is_complete {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "the backup is incomplete, because no member has sent some blocks; everything else is \
+         saved. See `ipfs-kit cluster status`, and run the command again",
+    ))
+}
+
+async fn restore_content(args: RestoreArgs, context: &Context) -> Result<(), Failure> {
+    if args.file.is_file() {
+        return Err(Failure::new(
+            "a backup in one file has no content; leave out `--with-content` and `--only`",
+        ));
+    }
+    let destination = args.access.destination(name_of(&args.file)?, context)?;
+    let destination = destination.open().await?;
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+
+    let screen = Screen::new(context, args.progress, "restored");
+    let wanted = args.backup.as_deref();
+    let restored = backup::restore(&client, &destination, wanted, &args.only, &screen).await?;
+    drop(screen);
+
+    let text = format!(
+        "restored {}, {} and {} from backup {}; sent {}{}{}{}{}",
+        plural(restored.pins, "pin"),
+        plural(restored.versions, "version"),
+        plural(restored.records, "metadata record"),
+        restored.backup,
+        output::bytes(restored.sent_bytes),
+        labelled("setting", &restored.settings),
+        labelled("API token", &restored.tokens),
+        labelled("warning", &restored.warnings),
+        labelled("missing", &restored.missing),
+    );
+    if !restored.tokens.is_empty() {
+        context.note("API tokens are as at the time of the backup; repeat later revocations");
+    }
+
+    let missing = restored.missing.len();
+    let output = RestoreOutput {
+        cluster: restored.cluster.clone(),
+        removed: Vec::new(),
+        epoch: None,
+        content: Some(restored),
+    };
+    context.show(&output, || text)?;
+
+    if missing == 0 {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "failed to restore {}; everything else is restored",
+        plural(missing, "item")
+    )))
+}
+
+async fn restore_state(args: RestoreArgs, context: &Context) -> Result<(), Failure> {
+    let name = args.file.to_string_lossy();
+    let has_content = is_bucket(&name) || args.file.is_dir();
+    if !has_content && args.backup.is_some() {
+        return Err(Failure::new(
+            "`--backup` chooses among backups with content, and this is a file",
+        ));
+    }
+
+    let mut state = None;
+    if has_content {
+        let destination = args.access.destination(name_of(&args.file)?, context)?;
+        let destination = destination.open().await?;
+        let backup = destination.backup(args.backup.as_deref()).await?;
+        state = Some(backup.state_file(&destination).await?);
+    }
+
+    let repo = open(context)
+        .await
+        .map_err(|failure| match failure.text() {
+            Some(text) if has_content => Failure::new(format!(
+                "{text}. To restore into a running cluster, pass `--with-content`"
+            )),
+            _ => failure,
+        })?;
+    let unpacked = state.map(|state| unpack(&repo, &state)).transpose()?;
+    let file = unpacked.as_ref().map_or(&*args.file, |file| file.path());
+
+    let restored = Cluster::restore(&repo, file).await;
+    drop(unpacked);
+    finish(repo, restored, context).await?;
+
+    context.note(if has_content {
+        "if workers are lost too, remove them, join new ones, and repeat this command with \
+         `--with-content`"
+    } else {
+        "a backup has no content or metadata records; restore those of lost members with \
+         `ipfs-kit repo import`"
+    });
+    context.note(
+        "members, tokens and privacy are as at the time of the backup; repeat later removals and \
+         revocations, and check `ipfs-kit cluster status`",
+    );
+    Ok(())
+}
+
+/// Writes a cluster's state into the repo's folder for temporary files, as it has the key.
+fn unpack(repo: &Repo, state: &[u8]) -> Result<NamedTempFile, Failure> {
+    let failed = |error| Failure::new(format!("failed to unpack the cluster's state: {error}"));
+    let mut file = NamedTempFile::new_in(repo.scratch()?).map_err(failed)?;
+    file.write_all(state).map_err(failed)?;
+    Ok(file)
+}
+
+async fn backup_state(args: BackupArgs, context: &Context) -> Result<(), Failure> {
+    let file = &args.file;
+    if args.access.key_file.is_some() || is_bucket(&file.to_string_lossy()) {
+        return Err(Failure::new(
+            "only a backup with `--with-content` can be encrypted, or written to a bucket",
+        ));
+    }
+
     let node = reach::node(context, Need::Daemon).await?;
     let failed =
         |e: std::io::Error| Failure::new(format!("failed to write {}: {e}", file.display()));
+    if file.is_dir() {
+        return Err(Failure::new(format!(
+            "{} exists; to add a backup to this folder, pass `--with-content`",
+            file.display()
+        )));
+    }
     if file.exists() {
         return Err(Failure::new(format!(
             "{} exists; choose another name",
@@ -150,13 +388,14 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
     let output = BackupOutput {
         file: file.display().to_string(),
         size,
+        content: None,
     };
     context.show(&output, || {
         format!("{}: {}", output.file, output::bytes(output.size))
     })?;
     context.note(
-        "not in this backup: content, metadata records and names; run `ipfs-kit repo export` on \
-         each member",
+        "not in this backup: content, metadata records and names; pass `--with-content`, or run \
+         `ipfs-kit repo export` on each member",
     );
     Ok(())
 }

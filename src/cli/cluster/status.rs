@@ -2,6 +2,7 @@
 
 use super::{leechers, names::Names};
 use crate::{
+    base::time,
     cli::{
         Context, Failure, args::Format, output::printable::printable,
         tasks::task::with_waiting_line,
@@ -136,8 +137,12 @@ fn text(
         field("applied", &status.applied.to_string()),
         field("features", &format!("level {}", status.feature_level)),
         field("privacy", privacy),
-        "members".into(),
     ];
+    if let Some(seconds) = status.backup_age_seconds {
+        let age = time::span(seconds.saturating_mul(1_000));
+        lines.push(field("backup", &format!("{age} old")));
+    }
+    lines.push("members".into());
 
     let names: Vec<_> = status
         .members

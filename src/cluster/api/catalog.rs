@@ -25,7 +25,7 @@ pub use crate::cluster::state::catalog::*;
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Splits items into chunks that fit into a log entry.
-fn log_chunks<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
+pub(super) fn log_chunks<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
     let mut chunks = Vec::<Vec<T>>::new();
     let mut bytes = 0;
     for item in items {
@@ -340,7 +340,7 @@ impl Cluster {
         })
     }
 
-    fn ask_catalog(
+    pub(super) fn ask_catalog(
         &self,
         request: CatalogRequest,
     ) -> BoxFuture<'_, Result<CatalogResponse, ClusterError>> {

@@ -3,6 +3,7 @@
 
 mod access;
 pub mod auto_role;
+pub mod backup;
 pub mod batches;
 pub mod catalog;
 pub mod changes;
@@ -20,6 +21,7 @@ mod privacy;
 mod probes;
 mod recovery;
 pub mod rollout;
+mod saved_state;
 mod settings;
 mod shown;
 pub mod space;

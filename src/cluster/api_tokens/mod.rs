@@ -11,7 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     link::{LOG_TIMEOUT, Link},
     model::{ClusterError, refused},
-    state::rows::{Table, Write},
+    state::{
+        StateError, StateRead, StateReader,
+        rows::{Table, Write},
+    },
 };
 use crate::base::{Kind, random};
 
@@ -64,6 +67,14 @@ struct Imported;
 impl Table for Imported {
     const NAME: &str = "api-tokens-imported";
     type Row = u64;
+}
+
+/// The tokens in the state of a backup.
+pub(super) fn saved_tokens(
+    state: &StateReader<impl StateRead>,
+) -> Result<Vec<ApiTokenRecord>, StateError> {
+    let rows = state.rows(&Records::path(""), "", usize::MAX)?;
+    Ok(Records::decode(&rows)?.into_values().collect())
 }
 
 /// The handle of the tables. Any member reads them; only masters change them.

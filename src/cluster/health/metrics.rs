@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::Monitor;
 use crate::base::alongside;
 use crate::cluster::model::view::ShownState;
-use crate::cluster::state::{Event, MAX_LIVE_TASKS, StateError};
+use crate::cluster::state::{Event, MAX_LIVE_TASKS, StateError, backups::LastBackup};
 
 impl Monitor {
     /// Adds the current values to `registry`. Only the leader reports cluster-wide values, so that
@@ -89,6 +89,13 @@ impl Monitor {
             "The most tasks that may be open, on the leader",
             MAX_LIVE_TASKS,
         );
+        if let Some(saved_ms) = state.row::<LastBackup>("")? {
+            gauge(
+                "backup_age_seconds",
+                "The age of the last complete backup with content, on the leader",
+                self.link.clock.now_ms().saturating_sub(saved_ms) / 1_000,
+            );
+        }
 
         let members = Family::<[(&str, String); 2], Gauge>::default();
         for member in state.members()? {

@@ -107,14 +107,18 @@ fn member(repo: &Repo, me: &MasterInfo) -> MemberInfo {
     }
 }
 
-/// Puts a backup's snapshot into a repo; returns its key and timers.
-fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), ClusterError> {
-    let mut from = File::open(backup).map_err(io_error(backup))?;
-    let unreadable = |error: io::Error| match error.kind() {
+fn unreadable(backup: &Path) -> impl Fn(io::Error) -> ClusterError + '_ {
+    |error| match error.kind() {
         io::ErrorKind::UnexpectedEof => damaged(backup, "the file is truncated"),
         _ => damaged(backup, &error.to_string()),
-    };
+    }
+}
 
+/// Reads a backup up to its snapshot; returns its key and timers. Errors name it as `backup`.
+pub(crate) fn read_header(
+    from: &mut impl Read,
+    backup: &Path,
+) -> Result<(ClusterKey, Option<Timing>), ClusterError> {
     let mut start = [0; MAGIC.len() + size_of::<u32>()];
     from.read_exact(&mut start)
         .map_err(|_| damaged(backup, "the file is not a cluster backup"))?;
@@ -128,11 +132,18 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
     }
 
     let mut header = vec![0; length];
-    from.read_exact(&mut header).map_err(unreadable)?;
+    from.read_exact(&mut header).map_err(unreadable(backup))?;
     let header: Header =
         cbor::from_slice(&header, MAX_HEADER_BYTES).map_err(|e| damaged(backup, &e.to_string()))?;
     let key = ClusterKey::from_bytes(&header.key)
         .ok_or_else(|| damaged(backup, "its cluster key is invalid"))?;
+    Ok((key, header.timing))
+}
+
+/// Puts a backup's snapshot into a repo; returns its key and timers.
+fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), ClusterError> {
+    let mut from = File::open(backup).map_err(io_error(backup))?;
+    let header = read_header(&mut from, backup)?;
 
     let to = repo.dir().join(SNAPSHOT);
     let mut write = || {
@@ -143,8 +154,8 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
     };
     write().map_err(io_error(&to))?;
 
-    raft::check_snapshot(&to).map_err(unreadable)?;
-    Ok((key, header.timing))
+    raft::check_snapshot(&to).map_err(unreadable(backup))?;
+    Ok(header)
 }
 
 /// Starts a new epoch with this stopped master as the only one. `timing` replaces Raft's timers.

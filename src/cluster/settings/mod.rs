@@ -239,7 +239,7 @@ pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, Cluste
 
 /// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but
 /// read as seconds.
-fn format_value(key: &ClusterKey, value: Option<u64>) -> String {
+pub(super) fn format_value(key: &ClusterKey, value: Option<u64>) -> String {
     let Some(value) = value else {
         return "default".into();
     };

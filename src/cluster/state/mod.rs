@@ -8,6 +8,7 @@
 
 pub(crate) mod admission;
 pub mod apply;
+pub(crate) mod backups;
 pub(crate) mod catalog;
 pub mod command;
 mod dedup;

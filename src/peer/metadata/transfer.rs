@@ -1,7 +1,10 @@
 //! The records in a repo's export: all entries as they were signed, with the credentials that let
 //! members pass them on.
 
-use std::{collections::BTreeSet, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -113,6 +116,43 @@ impl Metadata {
             )?;
             store.insert(others, &credentials, Durability::Immediate)?;
             Ok(())
+        };
+        self.on_own_thread(write).await
+    }
+
+    /// Imports the records of another cluster as this node's own, since its members would not accept
+    /// their authors. A node has one record about a CID, so further ones are stored as they were
+    /// signed, and stay here. Returns their number.
+    #[doc(hidden)]
+    pub async fn adopt_page(&self, page: RecordPage) -> Result<usize, MetadataError> {
+        let key = self.inner.repo.keypair().clone();
+        let me = self.inner.repo.peer_id();
+
+        let write = move |store: &Store| {
+            let mut verifier = Verifier::default();
+            let mut adopted = BTreeMap::new();
+            let mut others = Vec::new();
+
+            for entry in page.entries {
+                verifier.verify(&entry)?;
+                if entry.record.is_none() {
+                    continue;
+                }
+
+                let known = store.get(&entry.cid)?;
+                let own = known.iter().find(|known| known.author == me);
+                match own.or(adopted.get(&entry.cid)) {
+                    None => drop(adopted.insert(entry.cid, entry)),
+                    Some(own) if own.record == entry.record => {}
+                    Some(_) => others.push(entry),
+                }
+            }
+
+            let count = others.len();
+            let mut entries = sign_as_own(store, &key, adopted.into_values().collect())?;
+            entries.append(&mut others);
+            store.insert(entries, &[], Durability::Immediate)?;
+            Ok(count)
         };
         self.on_own_thread(write).await
     }

@@ -26,7 +26,7 @@ use super::{
 use crate::{base::Kind, store::StoreError};
 
 /// An upload shows progress in steps of this size.
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// The kind of a request. An access key may allow one kind and not another, so each has its own
 /// alert.

@@ -106,6 +106,11 @@ impl CredentialProvider for Credentials {
     }
 }
 
+/// Whether the environment has neither a whole access key nor a file of them.
+pub(super) fn are_unset() -> bool {
+    key_file::key(&variable).is_none() && variable(PROFILE).or(variable(SHARED_FILE)).is_none()
+}
+
 /// `AWS_PROFILE`, if the tier has a file with profiles. Blocking.
 pub(super) fn default_profile(spec: &TierSpec) -> Option<String> {
     let profile = variable(PROFILE)?;

@@ -144,6 +144,10 @@ pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
     error.to_string().contains("<Code>NoSuchBucket<")
 }
 
+pub(super) fn lacks_credentials(error: &object_store::Error) -> bool {
+    cause::<NoCredentials>(error).is_some()
+}
+
 /// The status with which the bucket's server refused a request.
 pub(super) fn status(error: &object_store::Error) -> Option<u16> {
     ErrorResponse::of(error).map(|response| response.status)

@@ -16,6 +16,7 @@ mod credentials;
 mod damage;
 mod download;
 mod failure;
+mod folder;
 mod format;
 mod key_file;
 mod key_service;
@@ -42,6 +43,7 @@ use tokio::sync::watch;
 
 pub use self::alerts::{ALERTS, TierAlert};
 pub use self::check::{Checked, DamagedPack, Depth};
+pub use self::folder::{BucketAddress, BucketFolder};
 pub use self::options::{TierOptions, TierSpec, check_endpoint};
 pub use self::recovery::Adopted;
 use self::{

@@ -4,6 +4,8 @@
 //! complete once built (an offline one returns an error for the network), and [`Node::stop`] ends
 //! all services within its time limit. Start reading at [`Node::builder`].
 
+#[doc(hidden)]
+pub mod backup;
 mod bootstrap;
 mod builder;
 mod cluster_needs;

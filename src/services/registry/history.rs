@@ -138,6 +138,19 @@ impl History {
         RegistryError::NotFound(format!("{problem}; see `ipfs-kit {collection} log {name}`"))
     }
 
+    pub fn has(&self, id: &Cid) -> bool {
+        self.versions.iter().any(|version| version.id == *id)
+    }
+
+    pub fn was_removed(&self, id: &Cid) -> bool {
+        self.removed.contains_key(&id.to_string())
+    }
+
+    /// The id that an alias points to.
+    pub fn target_of(&self, alias: &str) -> Option<&str> {
+        self.aliases.get(alias).map(String::as_str)
+    }
+
     pub fn aliases_of(&self, version: &VersionRow) -> Vec<String> {
         let id = version.id.to_string();
         self.aliases

@@ -13,6 +13,7 @@ mod migration;
 mod push;
 mod records;
 mod reference;
+mod restore;
 mod rows;
 mod spread;
 mod sync;
@@ -34,6 +35,7 @@ pub use self::{
     diff::{Diff, ValueChange},
     error::RegistryError,
     reference::{Collection, Reference, check_alias, check_name},
+    restore::{SavedName, SavedVersion},
     transfer::{export, import},
     version::{Draft, List, Log, Move, Version},
 };

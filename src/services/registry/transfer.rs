@@ -151,7 +151,7 @@ pub(super) async fn hold_if_stored(content: &Content, row: &mut Row) -> Result<b
     Ok(version.is_held)
 }
 
-fn check(row: &Row) -> Result<()> {
+pub(super) fn check(row: &Row) -> Result<()> {
     check_name(&row.name)?;
     match &row.item {
         Item::Version(version) => Ok(version.record.check()?),

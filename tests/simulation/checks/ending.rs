@@ -101,10 +101,25 @@ async fn check_recovery(world: &World, chance: &mut Chance) {
     {
         violation!("after the faults, {} cannot be read: {error}", dag.root);
     }
-    if let Err(error) =
+    check_push(world, master, chance).await;
+}
+
+/// Only a full disk excuses a failure, and only until what is beyond the users' budget has gone.
+async fn check_push(world: &World, master: &Member, chance: &mut Chance) {
+    let deadline = now() + Duration::from_secs(REPAIR_TIME);
+
+    while let Err(error) =
         versions::push_dataset(world, world.any_writer(chance), 50_000, chance).await
     {
-        violation!("after the faults, a push fails: {error}");
+        if !error.contains("storage is full") || now() > deadline {
+            violation!("after the faults, a push fails: {error}");
+        }
+
+        let usage = master.get("/api/v2/cluster/usage", &[]).await;
+        note!("the last push waits for space: {error}; {usage:?}");
+        remove_restored_pins(world, master).await.unwrap();
+        remove_pins(master, "upload:*").await.ok();
+        tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }
 
@@ -177,7 +192,7 @@ async fn remove_clusters_content(world: &World) {
                 master.post("/api/v2/registry/rm", request).await?;
             }
         }
-        remove_pins(master).await
+        remove_pins(master, "").await
     };
     world
         .eventually("all content is removed", REPAIR_TIME, remove_all)
@@ -190,10 +205,11 @@ async fn remove_clusters_content(world: &World) {
 }
 
 /// Succeeds once there was no pin left to remove. That includes the pins of interrupted uploads.
-async fn remove_pins(master: &Member) -> Reply<()> {
-    let listed = master
-        .get("/api/v2/cluster/pins", &[("details", "true")])
-        .await?;
+/// `owner` is a filter, unless it is empty.
+async fn remove_pins(master: &Member, owner: &str) -> Reply<()> {
+    let mut query = vec![("details", "true")];
+    query.extend((!owner.is_empty()).then_some(("owner", owner)));
+    let listed = master.get("/api/v2/cluster/pins", &query).await?;
     let pins = listed["pins"].as_array().cloned().unwrap_or_default();
     for pin in &pins {
         let request = json!({"cids": [pin["cid"]], "owner": pin["owner"]});

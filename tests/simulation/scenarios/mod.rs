@@ -1,5 +1,6 @@
 //! Written stories, for behaviour that takes long only because it waits for timers.
 
+mod backups;
 mod strays;
 
 use std::time::Duration;

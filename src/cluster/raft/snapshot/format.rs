@@ -356,6 +356,14 @@ pub(super) fn load(path: &Path) -> io::Result<(SnapshotMetaOf, Batch)> {
     Ok((meta, batch))
 }
 
+/// Checks a whole snapshot, and passes the table, key and value of each row to `each`. Blocks.
+pub(crate) fn read_rows(
+    from: &mut impl Read,
+    each: impl FnMut(&'static str, &[u8], &[u8]),
+) -> io::Result<()> {
+    read_from(from, &STATE_TABLES, each).map(drop)
+}
+
 /// Reads all rows; `live` are the tables of this version.
 pub(super) fn read_from(
     from: &mut impl Read,

@@ -17,7 +17,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use format::check;
+pub(crate) use format::{check, read_rows};
 #[cfg(any(fuzzing, test))]
 pub(crate) use fuzzing::fuzz;
 pub(crate) use retention::{LogSizes, maintain_log};

@@ -5,6 +5,7 @@
 //! [`Client::connect`]; [`Client::get_json`], [`Client::post_json`] and [`Client::call_kubo`] call
 //! any route.
 
+mod backup;
 mod content;
 mod dag;
 mod entries;

@@ -1,7 +1,7 @@
 //! The names of members: in the cluster's status, in a list of their own, and in place of peer IDs.
 
 use axum::{Json, extract::State};
-use futures::FutureExt;
+use futures::{FutureExt, future::join};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +65,9 @@ pub struct NamedStatus {
     /// (`private`)
     #[serde(default)]
     pub privacy: Privacy,
+    /// Age of the last complete backup with content; null without one, or without a leader
+    #[serde(default)]
+    pub backup_age_seconds: Option<u64>,
 }
 
 /// The members that have reported their names.
@@ -101,16 +104,17 @@ async fn name_finder(node: &Node) -> Result<impl Fn(&str) -> Option<String> + us
 /// The current state of the cluster.
 pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpError> {
     // The notes are gathered concurrently, but awaited only if there is a leader.
-    let notes = bucket_risk::of_members(&node.online()?.cluster)
+    let own = &node.online()?.cluster;
+    let notes = join(bucket_risk::of_members(own), own.backup_age())
         .boxed()
         .shared();
     let reading =
         async { tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node)) };
     let (Json(reply), name) = alongside(reading, Some(notes.clone().map(drop))).await?;
-    let mut notes = if reply.status.leader.is_some() {
+    let (mut notes, backup_age) = if reply.status.leader.is_some() {
         notes.await
     } else {
-        Vec::new()
+        (Vec::new(), None)
     };
     notes.extend(reply.status.members.iter().filter_map(drain_note));
     if reply.status.members.len() == 1 {
@@ -157,7 +161,8 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         warnings,
         healthy,
         notes,
-        privacy: node.online()?.cluster.privacy(),
+        privacy: own.privacy(),
+        backup_age_seconds: backup_age.map(|age| age.as_secs()),
     }))
 }
 

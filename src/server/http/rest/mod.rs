@@ -3,6 +3,7 @@
 //! reading at `table.rs`.
 
 pub mod auth;
+pub(super) mod backup;
 pub(crate) mod bucket_risk;
 mod by_get;
 pub mod cluster;

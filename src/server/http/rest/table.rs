@@ -26,6 +26,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("API tokens", super::session::rows),
     ("API tokens", super::auth::rows),
     ("Cluster", cluster),
+    ("Cluster", super::backup::rows),
     ("Members", members),
     ("Cluster pins", super::cluster_pins::rows),
     ("Cluster pins", super::usage::rows),

@@ -337,15 +337,18 @@ fn reply(id: String, step: Result<Step, UploadError>) -> Reply<UploadReply> {
             lease_owner,
             warnings,
         })),
-        // A client repeats a request that was refused as busy, but this upload has ended.
-        Err(UploadError {
-            kind: Kind::Busy,
-            message,
-        }) => Err(HttpError::new(Kind::Conflict, message)),
-        Err(error) => Err(refusal(error)),
+        Err(error) => Err(refusal_of_step(error)),
     }
 }
 
-fn refusal(error: UploadError) -> HttpError {
+/// A client repeats a request that was refused as busy, but this upload has ended.
+pub(super) fn refusal_of_step(error: UploadError) -> HttpError {
+    match error.kind {
+        Kind::Busy => HttpError::new(Kind::Conflict, error.message),
+        _ => refusal(error),
+    }
+}
+
+pub(super) fn refusal(error: UploadError) -> HttpError {
     HttpError::new(error.kind, error.message)
 }

@@ -8,8 +8,8 @@ use futures::TryStreamExt;
 use super::{Result, Supplier, UploadError, base::Base};
 use crate::{
     base::{Block, Cid, Codec, Kind, LinkedBlock, heavy},
-    content::CidSet,
-    dag::pb::PbNode,
+    content::{CidSet, Content},
+    dag::{self, pb::PbNode},
     node::Node,
     store::pins::BlockClass,
 };
@@ -38,6 +38,8 @@ pub(super) struct Filler<'a> {
     /// Whether the blocks are the cluster's, and not the user's own.
     is_spare: bool,
     fetch_failures: u32,
+    /// Decides how large a supplied block may be.
+    receiver: Content,
 }
 
 impl<'a> Filler<'a> {
@@ -47,6 +49,15 @@ impl<'a> Filler<'a> {
             supplier,
             is_spare,
             fetch_failures: 0,
+            receiver: node.content().clone(),
+        }
+    }
+
+    /// The same filler for content that may have come from other peers, with their larger blocks.
+    pub fn with_big_blocks(self) -> Self {
+        Filler {
+            receiver: self.receiver.with_big_blocks(),
+            ..self
         }
     }
 
@@ -118,8 +129,7 @@ impl<'a> Filler<'a> {
     /// Gets one block from the client, without storing it.
     pub async fn block(&mut self, cid: Cid) -> Result<LinkedBlock> {
         let mut supplied = self
-            .node
-            .content()
+            .receiver
             .supplied_blocks(self.supplier.request(vec![cid]).await?);
 
         let mut found = None;
@@ -134,8 +144,7 @@ impl<'a> Filler<'a> {
     async fn store_batch(&mut self, batch: Vec<Wanted>) -> Result<Vec<(Wanted, Block)>> {
         let cids = batch.iter().map(|wanted| wanted.cid).collect();
         let mut supplied = self
-            .node
-            .content()
+            .receiver
             .supplied_blocks(self.supplier.request(cids).await?);
 
         let mut outstanding: HashMap<Cid, Wanted> = batch
@@ -176,12 +185,7 @@ impl<'a> Filler<'a> {
         let links = match Codec::from(wanted.cid.codec()) {
             Codec::DagPb => PbNode::decode_shared(block.data())?.links,
             Codec::Raw => Vec::new(),
-            _ => {
-                return Err(UploadError::new(
-                    Kind::Invalid,
-                    format!("{} is neither dag-pb nor raw", wanted.cid),
-                ));
-            }
+            _ => return unsized_links(wanted, block),
         };
 
         let mut bases = Vec::new();
@@ -257,6 +261,18 @@ impl<'a> Filler<'a> {
         );
         self.fetch_failures += 1;
     }
+}
+
+/// The links of a codec that declares no sizes. Each is taken for an equal share of its parent.
+fn unsized_links(parent: &Wanted, block: &Block) -> Result<Vec<Wanted>> {
+    let links = dag::links(&parent.cid, block.data())?;
+    let bytes = parent.bytes / links.len().max(1) as u64;
+    let wanted = |cid| Wanted {
+        cid,
+        bytes,
+        base: None,
+    };
+    Ok(links.into_iter().map(wanted).collect())
 }
 
 fn take_batch(pending: &mut Vec<Wanted>) -> Vec<Wanted> {

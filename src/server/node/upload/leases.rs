@@ -2,7 +2,7 @@
 //! interruption for a day.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     time::{Duration, Instant},
 };
 
@@ -20,6 +20,11 @@ use crate::{
 
 const LEASE_TTL: Duration = Duration::from_secs(24 * 3_600);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// The owner of the leases of an upload.
+pub(in crate::node) fn lease_owner(root: &Cid) -> String {
+    format!("upload:{root}")
+}
 
 /// How well the cluster has replicated a part.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,7 +50,7 @@ impl<'a> Leases<'a> {
     pub fn new(cluster: &'a Cluster, root: Cid, pool: Option<Pool>) -> Self {
         Leases {
             cluster,
-            owner: format!("upload:{root}"),
+            owner: lease_owner(&root),
             pool,
             needed: HashMap::new(),
             renewed: time::now(),
@@ -121,14 +126,32 @@ impl<'a> Leases<'a> {
     /// Leases and returns the roots that have a record.
     async fn take_known(&self, roots: &[Cid]) -> Result<Vec<Cid>> {
         let verdicts = self.verdicts(roots).await?;
-        let mut known: Vec<Cid> = std::iter::zip(roots, verdicts)
-            .filter_map(|(root, verdict)| (verdict != Verdict::Unpinned).then_some(*root))
-            .collect();
-        known.sort_unstable();
-        known.dedup();
+        let mut known: BTreeMap<Cid, Verdict> = roots.iter().copied().zip(verdicts).collect();
+        known.retain(|_, verdict| *verdict != Verdict::Unpinned);
 
-        self.take(&known).await?;
-        Ok(known)
+        let mut others = Vec::new();
+        for (root, verdict) in &known {
+            if *verdict == Verdict::Copied || !self.take_if_spread(*root).await? {
+                others.push(*root);
+            }
+        }
+
+        self.take(&others).await?;
+        Ok(known.into_keys().collect())
+    }
+
+    /// Leases a spread root without [`Leases::take`], by which this node would keep every part that
+    /// passes through it until the whole root is copied. Returns whether it is spread.
+    async fn take_if_spread(&self, root: Cid) -> Result<bool> {
+        let located = Box::pin(self.cluster.locate(root)).await?.parts;
+        if located.is_empty() {
+            return Ok(false);
+        }
+
+        let parts = located.into_iter().map(|located| located.part).collect();
+        let entry = self.entry(root, self.cluster.expiry_in(LEASE_TTL).await?);
+        Box::pin(self.cluster.hold_spread(entry, self.pool, parts)).await?;
+        Ok(true)
     }
 
     async fn presence(&self, root: Cid, verdict: Verdict) -> Result<Presence> {

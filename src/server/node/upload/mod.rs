@@ -8,10 +8,12 @@
 mod base;
 mod fill;
 mod leases;
+mod restore;
 mod session;
 mod spread;
 mod window;
 
+pub(super) use leases::lease_owner;
 pub(crate) use session::{Sessions, Step, Supplier};
 
 use self::fill::{Filler, Wanted};

@@ -26,11 +26,9 @@ struct Branch {
 }
 
 impl Branch {
-    fn sized_links(&self) -> Vec<(Cid, u64)> {
-        self.links
-            .iter()
-            .map(|link| (link.cid, link.bytes))
-            .collect()
+    /// The links with the sizes that the block declares, by which every member cuts it.
+    fn sized_links(&self) -> Result<Vec<(Cid, u64)>> {
+        Ok(parts::sized_links(self.block.cid(), self.block.data())?)
     }
 }
 
@@ -190,7 +188,7 @@ impl Streamer<'_> {
 
     async fn open_node(&mut self, branch: Branch, mut parts: Vec<Part>) -> Result<()> {
         if parts.is_empty() {
-            parts = parts::cut(branch.block.cid(), &branch.sized_links(), self.part_bytes);
+            parts = parts::cut(branch.block.cid(), &branch.sized_links()?, self.part_bytes);
         }
 
         let unsent = self.lacking(&parts).await?;
@@ -269,7 +267,7 @@ fn content_of(node: &Branch, part: &Part) -> Result<(Wanted, Option<Branch>)> {
         [] if part.root == parts::block_alone(cid) => {
             dag::with_links(node.block.clone(), None)?.block
         }
-        _ => parts::manifest(cid, &node.sized_links(), part).ok_or_else(mismatch)?,
+        _ => parts::manifest(cid, &node.sized_links()?, part).ok_or_else(mismatch)?,
     };
     Ok((
         Wanted {

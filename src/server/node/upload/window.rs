@@ -140,7 +140,9 @@ impl<'a> Window<'a> {
                     last_activity = time::now()
                 }
                 Ok(Some(status)) if has_minimum(&status) => {
-                    if part.since.elapsed() >= SUBSTITUTE_TIMEOUT {
+                    // A cluster may have fewer members than the target.
+                    let all_have_it = status.replicas.iter().all(|copy| copy.is_pinned());
+                    if all_have_it || part.since.elapsed() >= SUBSTITUTE_TIMEOUT {
                         return Ok(status);
                     }
                 }

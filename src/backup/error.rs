@@ -1,0 +1,44 @@
+//! Sans-IO: errors of backups with content.
+
+use crate::{
+    base::{HasKind, Kind},
+    cluster::ClusterError,
+    http::ClientError,
+    registry::RegistryError,
+    store::StoreError,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("{message}")]
+    Failed { kind: Kind, message: String },
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Bucket(#[from] StoreError),
+    #[error(transparent)]
+    State(#[from] ClusterError),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+}
+
+impl BackupError {
+    pub(super) fn new(kind: Kind, message: impl Into<String>) -> Self {
+        BackupError::Failed {
+            kind,
+            message: message.into(),
+        }
+    }
+}
+
+impl HasKind for BackupError {
+    fn kind(&self) -> Kind {
+        match self {
+            BackupError::Failed { kind, .. } => *kind,
+            BackupError::Client(error) => error.kind(),
+            BackupError::Bucket(error) => error.kind(),
+            BackupError::State(error) => error.kind(),
+            BackupError::Registry(error) => error.kind(),
+        }
+    }
+}

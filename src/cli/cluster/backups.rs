@@ -1,0 +1,316 @@
+//! `cluster backups`: lists, checks and deletes backups with content. Also the options by which
+//! `cluster backup` and `cluster restore` reach them.
+
+use std::{num::NonZeroUsize, path::PathBuf, sync::Arc};
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    backup::{self, Backup, Destination, HoldLine, Observer, Pruned, SecretKey, Storage, Verified},
+    base::{time, units::plural},
+    cli::{
+        Context, Failure, json_help,
+        output::{
+            self, bytes,
+            printable::printable,
+            progress::{Progress, ProgressArg},
+        },
+    },
+    tier::{BucketAddress, BucketFolder},
+};
+
+/// How to read and write a destination.
+#[derive(Args, Debug)]
+pub struct AccessArgs {
+    /// The age key with which the destination is encrypted, as `age-keygen -o FILE` writes it
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// URL of the S3 server [default: Amazon S3]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "AWS_ENDPOINT_URL",
+        hide_env_values = true
+    )]
+    endpoint: Option<String>,
+    /// The bucket's region [default: AWS_REGION, the profile's, or us-east-1]
+    #[arg(long)]
+    region: Option<String>,
+}
+
+pub fn is_bucket(name: &str) -> bool {
+    name.starts_with("s3://")
+}
+
+impl AccessArgs {
+    /// The destination of this name, which is not opened yet.
+    pub fn destination(&self, name: &str, context: &Context) -> Result<Destination, Failure> {
+        let storage = if is_bucket(name) {
+            let address = BucketAddress {
+                url: name.into(),
+                endpoint: self.endpoint.clone(),
+                region: self.region.clone(),
+            };
+            let options = context.settings()?.tiers(&context.config()?);
+            Storage::Bucket(Arc::new(BucketFolder::new(address, &options)?))
+        } else if name.is_empty() || name.contains("://") {
+            return Err(Failure::new(
+                "invalid destination: expected a folder, s3://BUCKET or s3://BUCKET/PREFIX",
+            ));
+        } else {
+            Storage::Folder(name.into())
+        };
+
+        let key = self.key_file.as_deref().map(SecretKey::read).transpose()?;
+        Ok(Destination::new(storage, key, name.into()))
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct DestinationArgs {
+    /// A folder or s3://BUCKET/PREFIX that `cluster backup --with-content` has written to
+    #[arg(value_name = "DEST")]
+    name: String,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+impl DestinationArgs {
+    async fn open(&self, context: &Context) -> Result<Destination, Failure> {
+        Ok(self.access.destination(&self.name, context)?.open().await?)
+    }
+}
+
+#[derive(Subcommand, Debug)]
+pub enum BackupsCommand {
+    /// List the backups, oldest first
+    #[command(alias = "list", after_help = json_help::<ListOutput>("Examples:
+  ipfs-kit cluster backups ls /backup/cluster"))]
+    Ls(DestinationArgs),
+    /// List the pins and versions in a backup
+    #[command(after_help = json_help::<ShowOutput>("Examples:
+  ipfs-kit cluster backups show /backup/cluster"))]
+    Show {
+        #[command(flatten)]
+        destination: DestinationArgs,
+        /// The backup's ID or number [default: the newest]
+        #[arg(long, value_name = "ID")]
+        backup: Option<String>,
+    },
+    /// Read all backups, and name what is missing or damaged
+    #[command(after_help = json_help::<Verified>("\
+The next backup saves the lost blocks again, as far as the cluster has them. The exit code is 1 if
+damage was found, or a backup is incomplete.
+
+Examples:
+  ipfs-kit cluster backups verify /backup/cluster"))]
+    Verify {
+        #[command(flatten)]
+        destination: DestinationArgs,
+        #[command(flatten)]
+        progress: ProgressArg,
+    },
+    /// Delete old backups, and the blocks that only they need
+    #[command(after_help = json_help::<Pruned>("\
+It waits for running backups and restores, and can be interrupted at any time.
+
+Examples:
+  ipfs-kit cluster backups prune /backup/cluster --keep 14"))]
+    Prune {
+        #[command(flatten)]
+        destination: DestinationArgs,
+        /// Keep the last N backups of each cluster; its last complete one stays too
+        #[arg(long, value_name = "N", value_parser = count)]
+        keep: NonZeroUsize,
+        #[command(flatten)]
+        progress: ProgressArg,
+    },
+}
+
+fn count(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "expected a number from 1 on")
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ListOutput {
+    backups: Vec<ListedBackup>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ListedBackup {
+    /// ID of the backup, which begins with its number
+    id: String,
+    /// ID of the cluster
+    cluster: String,
+    /// The moment that it has saved, in milliseconds since 1970
+    time_ms: u64,
+    /// Size of its distinct blocks, which it may share with other backups
+    bytes: u64,
+    /// Whether the cluster has sent every block; `verify` finds later damage
+    complete: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ShowOutput {
+    /// ID of the backup
+    backup: String,
+    holds: Vec<HoldLine>,
+}
+
+/// Shows the notes and the progress of a command on a destination.
+pub struct Screen<'a> {
+    context: &'a Context,
+    progress: Progress,
+}
+
+impl<'a> Screen<'a> {
+    pub fn new(context: &'a Context, flag: ProgressArg, verb: &'static str) -> Self {
+        let progress = Progress::new(context, flag, verb, 1);
+        Screen { context, progress }
+    }
+}
+
+impl Observer for Screen<'_> {
+    fn note(&self, text: &str) {
+        self.context.note(text);
+    }
+
+    fn progress(&self, blocks: u64, bytes: u64) {
+        output::waiting::data_arrived();
+        self.progress.blocks(blocks, bytes);
+    }
+}
+
+/// A line for each item, after a line break. Items may have users' text.
+pub fn labelled<'a>(label: &str, items: impl IntoIterator<Item = &'a String>) -> String {
+    let line = |item: &String| format!("\n{label}: {}", printable(item));
+    items.into_iter().map(line).collect()
+}
+
+pub async fn run(command: BackupsCommand, context: &Context) -> Result<(), Failure> {
+    match command {
+        BackupsCommand::Ls(destination) => list(&destination.open(context).await?, context).await,
+        BackupsCommand::Show {
+            destination,
+            backup,
+        } => {
+            show(
+                &destination.open(context).await?,
+                backup.as_deref(),
+                context,
+            )
+            .await
+        }
+        BackupsCommand::Verify {
+            destination,
+            progress,
+        } => verify(&destination.open(context).await?, progress, context).await,
+        BackupsCommand::Prune {
+            destination,
+            keep,
+            progress,
+        } => prune(&destination.open(context).await?, keep, progress, context).await,
+    }
+}
+
+async fn list(destination: &Destination, context: &Context) -> Result<(), Failure> {
+    let backups = destination.backups().await?;
+    let listed = |Backup { id, manifest }| ListedBackup {
+        id,
+        cluster: manifest.cluster,
+        time_ms: manifest.time_ms,
+        bytes: manifest.bytes,
+        complete: manifest.incomplete.is_empty(),
+    };
+    let output = ListOutput {
+        backups: backups.readable.into_iter().map(listed).collect(),
+    };
+
+    context.show(&output, || {
+        output::lines(&output.backups, |backup| {
+            format!(
+                "{}  {}  {}  cluster {}{}",
+                backup.id,
+                time::utc(backup.time_ms),
+                bytes(backup.bytes),
+                printable(&backup.cluster),
+                if backup.complete { "" } else { "  incomplete" }
+            )
+        })
+    })?;
+
+    if backups.unreadable.is_empty() {
+        if output.backups.is_empty() {
+            context.note("no backup has finished here");
+        }
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "these backups are unreadable, as their manifests are damaged: {}",
+        backups.unreadable.join(", ")
+    )))
+}
+
+async fn show(
+    destination: &Destination,
+    wanted: Option<&str>,
+    context: &Context,
+) -> Result<(), Failure> {
+    let backup = destination.backup(wanted).await?;
+    let output = ShowOutput {
+        holds: backup.contents(destination).await?.lines(),
+        backup: backup.id,
+    };
+    context.show(&output, || {
+        output::lines(&output.holds, |hold| printable(&hold.text()))
+    })
+}
+
+async fn verify(
+    destination: &Destination,
+    progress: ProgressArg,
+    context: &Context,
+) -> Result<(), Failure> {
+    let verified = backup::verify(destination, &Screen::new(context, progress, "read")).await?;
+    let is_intact = verified.damaged.is_empty() && verified.incomplete.is_empty();
+
+    context.show(&verified, || {
+        format!(
+            "read {} and {} of packs{}{}{}",
+            plural(verified.backups, "backup"),
+            bytes(verified.bytes),
+            if is_intact { "; all is intact" } else { "" },
+            labelled("found", &verified.damaged),
+            labelled("incomplete", &verified.incomplete),
+        )
+    })?;
+
+    match (is_intact, verified.incomplete.is_empty()) {
+        (true, _) => Ok(()),
+        (false, true) => Err(Failure::new(
+            "the destination has damaged objects, but every backup can be restored; check its disk",
+        )),
+        (false, false) => Err(Failure::new(
+            "backups are incomplete; the next backup saves again what the cluster still has",
+        )),
+    }
+}
+
+async fn prune(
+    destination: &Destination,
+    keep: NonZeroUsize,
+    progress: ProgressArg,
+    context: &Context,
+) -> Result<(), Failure> {
+    let pruned = backup::prune(destination, keep, &Screen::new(context, progress, "moved")).await?;
+    context.show(&pruned, || {
+        format!(
+            "deleted {}, kept {}, and freed {}",
+            plural(pruned.deleted.len(), "backup"),
+            pruned.kept.len(),
+            bytes(pruned.freed_bytes)
+        )
+    })
+}

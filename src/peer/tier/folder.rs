@@ -1,0 +1,131 @@
+//! [`BucketFolder`]: the objects below a prefix of a bucket, for callers with a format of their own.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path};
+
+use super::{
+    Result, TierOptions, TierSpec,
+    bucket::PIECE_BYTES,
+    credentials,
+    failure::{self, Failure},
+    key_file::{KEY_ID, SECRET},
+    provider::Clients,
+};
+use crate::{base::Kind, store::StoreError};
+
+/// Where a bucket is, and how to reach it.
+pub struct BucketAddress {
+    /// `s3://BUCKET` or `s3://BUCKET/PREFIX`.
+    pub url: String,
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+}
+
+pub struct BucketFolder {
+    url: String,
+    prefix: Path,
+    store: AmazonS3,
+}
+
+impl BucketFolder {
+    /// Sends no request. The access key comes from the environment.
+    pub fn new(address: BucketAddress, options: &TierOptions) -> Result<BucketFolder> {
+        let mut spec = TierSpec {
+            name: "backup".into(),
+            url: address.url,
+            endpoint: address.endpoint,
+            region: address.region,
+            credentials_file: None,
+            profile: None,
+            storage_class: None,
+            sse: None,
+            sse_kms_key: None,
+            virtual_hosts: false,
+            proxy: None,
+            checksums: false,
+            versioned: false,
+        };
+        if spec.region.is_none() {
+            spec.region = credentials::default_region(&spec);
+        }
+
+        Ok(BucketFolder {
+            prefix: spec.parse()?.1,
+            store: Clients::new(&spec, options, Arc::default())?.store,
+            url: spec.url,
+        })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        let parts = name.split('/').filter(|part| !part.is_empty());
+        self.prefix.parts().chain(parts.map(Into::into)).collect()
+    }
+
+    /// The names and sizes of the objects in a folder. Its subfolders are listed as empty objects.
+    pub async fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
+        let listing = self
+            .store
+            .list_with_delimiter(Some(&self.path(folder)))
+            .await;
+        let listing = listing.map_err(|error| self.explain(&error))?;
+
+        let objects = listing
+            .objects
+            .iter()
+            .map(|meta| (&meta.location, meta.size));
+        let folders = listing.common_prefixes.iter().map(|path| (path, 0));
+        Ok(objects
+            .chain(folders)
+            .filter_map(|(path, bytes)| Some((path.filename()?.to_owned(), bytes)))
+            .collect())
+    }
+
+    /// Reads an object, or the part of `range` that it has; `None` if there is no such object.
+    pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        let reading = async {
+            let options = GetOptions::new().with_range(range);
+            let found = self.store.get_opts(&self.path(name), options).await?;
+            found.bytes().await
+        };
+
+        match reading.await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) if failure::status(&error) == Some(416) => Ok(Some(Bytes::new())),
+            Err(error) => Err(self.explain(&error)),
+        }
+    }
+
+    pub async fn put(&self, name: &str, data: Bytes) -> Result<()> {
+        let pieces = data.chunks(PIECE_BYTES).map(|piece| data.slice_ref(piece));
+        let written = self.store.put(&self.path(name), pieces.collect()).await;
+        written.map(drop).map_err(|error| self.explain(&error))
+    }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        match self.store.delete(&self.path(name)).await {
+            Err(error) if !is_absent(&error) => Err(self.explain(&error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn explain(&self, error: &Error) -> StoreError {
+        let Failure { kind, reason, .. } = failure::explain(error);
+        let reason = if failure::is_missing_bucket(error) {
+            "has no bucket; create it, or check the URL".into()
+        } else if failure::lacks_credentials(error) && credentials::are_unset() {
+            format!("needs an access key; set {KEY_ID} and {SECRET}, or AWS_PROFILE")
+        } else {
+            reason.replace("the tier's ", "the ")
+        };
+        StoreError::tier(kind, format!("{} {reason}", self.url))
+    }
+}
+
+/// A missing bucket or KMS key has the same status as a missing object.
+fn is_absent(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. }) && failure::explain(error).kind == Kind::Corrupt
+}
