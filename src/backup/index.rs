@@ -1,7 +1,7 @@
 //! [`Index`]: all blocks of a destination with their links, in memory. It answers what a backup
 //! has without reading a pack.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, hash_map};
 
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -193,9 +193,9 @@ impl Index {
                 let add = |sum: u64, link: &Key| Some(sum.saturating_add(self.sizes[link]?));
                 let size = stored.links.iter().try_fold(own, add);
                 self.sizes.insert(key, size);
-            } else if !self.sizes.contains_key(&key) {
+            } else if let hash_map::Entry::Vacant(size) = self.sizes.entry(key) {
                 // It stays so for a missing block, and for a link back that a forged index has.
-                self.sizes.insert(key, None);
+                size.insert(None);
                 if let Some(stored) = stored {
                     stack.push((key, true));
                     stack.extend(stored.links.iter().map(|link| (*link, false)));

@@ -140,7 +140,8 @@ struct RestoreOutput {
     removed: Vec<String>,
     /// The cluster's new epoch, which is the first part of the node IDs of members that join from
     /// now on; absent when content is restored
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u16")]
     epoch: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     content: Option<Restored>,

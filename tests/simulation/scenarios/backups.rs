@@ -13,7 +13,7 @@ use crate::{
     clients::pins,
     member::Member,
     plan::{MIB, Plan},
-    world::require,
+    world::{World, require},
 };
 
 /// Returns the size of the reply.
@@ -23,6 +23,16 @@ async fn step(master: &Member, call: BackupCall) -> usize {
     calling.await.unwrap().len()
 }
 
+/// Adds content until a write is refused, which takes the space of removed pins.
+async fn fill(world: &World, worker: &Member, chance: &mut Chance) {
+    loop {
+        let folder = world.library.folder(MIB, chance).await;
+        if pins::add(world, worker, &folder).await.is_err() {
+            return;
+        }
+    }
+}
+
 #[test]
 #[ignore = "slow; .ci/run long runs it"]
 fn a_backup_keeps_a_removed_pin_for_an_hour_after_its_last_renewal() {
@@ -30,6 +40,8 @@ fn a_backup_keeps_a_removed_pin_for_an_hour_after_its_last_renewal() {
     for member in &mut plan.members {
         member.disk_bytes = 8 * MIB;
     }
+    // The master has room for no copy, and needs none for the backup.
+    plan.members[0].disk_bytes = 2 * MIB;
 
     scenario(plan, async |world| {
         let [master, workers @ ..] = &world.members[..] else {
@@ -55,12 +67,11 @@ fn a_backup_keeps_a_removed_pin_for_an_hour_after_its_last_renewal() {
         };
         step(master, hold).await;
 
-        // These writes would take the space of a removed pin.
         pins::remove_any(world, master, &mut chance).await.unwrap();
         sleep(Duration::from_secs(30)).await;
         for worker in workers {
-            let folder = world.library.folder(7 * MIB, &mut chance).await;
-            pins::add(world, worker, &folder).await.unwrap_err();
+            fill(world, worker, &mut chance).await;
+            assert!(dag.blocks.iter().all(|block| worker.stores(block)));
         }
 
         let cids: Vec<Cid> = dag.blocks.iter().copied().collect();
@@ -79,5 +90,11 @@ fn a_backup_keeps_a_removed_pin_for_an_hour_after_its_last_renewal() {
             require(listed.is_empty(), || format!("{listed:?}"))
         };
         world.eventually("the hold expires", 120, is_released).await;
+
+        sleep(Duration::from_secs(30)).await;
+        for worker in workers {
+            fill(world, worker, &mut chance).await;
+            assert!(!dag.blocks.iter().any(|block| worker.stores(block)));
+        }
     });
 }
