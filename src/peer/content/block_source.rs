@@ -27,7 +27,7 @@ use super::{
 use crate::{
     base::{Block, Cid, Codec, Kind, cid, heavy},
     dag::{self, DagError, ImportParams, dir::DirBuilder, pb::PbNode},
-    exchange::{Exchange, Session},
+    exchange::{Exchange, Session, strays::Arrival},
     store::{Blocks, ReaderId, StoreError},
 };
 
@@ -312,7 +312,9 @@ impl BlockSource {
             dag::links(cid, bytes).ok(),
         )?;
 
+        let arrival = Arrival::of(&block);
         let stored = self.blocks.put(vec![block]).await;
+        self.list_strays(arrival, stored.is_ok(), origin).await;
         self.list_fetched(cid, origin).await;
         match stored {
             Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => {

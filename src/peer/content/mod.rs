@@ -115,7 +115,7 @@ pub use {
 
 use crate::{
     base::{Cid, MAX_BLOCK_BYTES, MAX_MADE_BLOCK_BYTES},
-    exchange::Exchange,
+    exchange::{Exchange, strays::Strays},
     routing::Routing,
     store::Repo,
 };
@@ -128,6 +128,8 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Content {
     repo: Repo,
     exchange: Option<Exchange>,
+    /// Those of the exchange. Offline content keeps them, as its sweeps make strays.
+    strays: Option<Arc<Strays>>,
     routing: Option<Routing>,
     timeout: Duration,
     /// Maximum size of blocks that callers supply whole.
@@ -155,13 +157,15 @@ impl Content {
     /// announced.
     #[doc(hidden)]
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
-        if let Some(exchange) = &exchange {
-            exchange.list_strays_in(repo.pins());
+        let strays = exchange.as_ref().map(|exchange| exchange.strays().clone());
+        if let Some(strays) = &strays {
+            strays.list_in(repo.pins());
         }
 
         Content {
             repo,
             exchange,
+            strays,
             routing,
             timeout: DEFAULT_TIMEOUT,
             max_supplied_bytes: MAX_MADE_BLOCK_BYTES,

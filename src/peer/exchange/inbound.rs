@@ -482,7 +482,10 @@ async fn store_and_deliver(
     }
 
     let stored = inner.blocks.put_fetched(blocks).await;
-    inner.strays.note_put(&arrivals, stored.is_ok());
+    inner
+        .strays
+        .note_put(&inner.blocks, &arrivals, stored.is_ok())
+        .await;
     match stored {
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.

@@ -24,7 +24,7 @@ pub mod server;
 pub mod service;
 pub mod session;
 pub mod stat;
-mod strays;
+pub(crate) mod strays;
 #[cfg(test)]
 mod tests;
 mod waiters;

@@ -37,7 +37,7 @@ use crate::{
         Candidate, Routing,
         http::{HttpOptions, HttpRouting, is_endpoint},
     },
-    store::{Blocks, pins::Pins},
+    store::Blocks,
 };
 
 /// Capacity of the queue of inbound streams.
@@ -90,7 +90,7 @@ pub(super) struct Inner {
     pub(super) fetched_bytes: AtomicU64,
     /// On a member, the latest blocks that peers outside its cluster have sent.
     from_outside: Mutex<LruCache<Fingerprint, ()>>,
-    pub(super) strays: Strays,
+    pub(super) strays: Arc<Strays>,
 }
 
 /// The Bitswap client and the waiters for blocks.
@@ -146,7 +146,7 @@ impl Exchange {
             reply_writers: Mutex::default(),
             inbound_limits: Arc::default(),
             from_outside: Mutex::new(LruCache::sparse(MAX_FROM_OUTSIDE)),
-            strays: Strays::new(),
+            strays: Arc::new(Strays::new()),
             counters: Counters::default(),
             fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
@@ -210,9 +210,8 @@ impl Exchange {
         self.inner.from_outside.lock().contains(&block)
     }
 
-    /// Says where a member lists its [`Strays`].
-    pub(crate) fn list_strays_in(&self, pins: &Pins) {
-        self.inner.strays.list_in(pins);
+    pub(crate) fn strays(&self) -> &Arc<Strays> {
+        &self.inner.strays
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one
@@ -353,7 +352,7 @@ impl Inner {
         let actions = {
             let mut fetching = self.fetching();
             if fetching.storing.contains(cid.hash()) && fetching.waiters.has(cid.hash()) {
-                self.strays.abandon(cid);
+                self.strays.expect(cid);
             }
             if !fetching.waiters.remove(session, cid, id) {
                 return;
@@ -370,7 +369,7 @@ impl Inner {
         for cid in cids {
             fetching.storing.insert(*cid.hash());
             if !fetching.waiters.has(cid.hash()) {
-                self.strays.abandon(cid);
+                self.strays.expect(cid);
             }
         }
     }

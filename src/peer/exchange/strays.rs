@@ -18,21 +18,21 @@ use crate::{
 const MAX_EXPECTED: NonZeroUsize = NonZeroUsize::new(65_536).expect("it is not 0");
 
 /// A reader lists the root of what it fetches. That does not cover a block whose reader has left
-/// while it was being stored, nor one whose parent did not fit.
-pub(super) struct Strays {
+/// while it was being stored, nor one whose parent did not fit or was removed.
+pub(crate) struct Strays {
     /// The blocks that are strays once they are stored.
     expected: Mutex<LruCache<Fingerprint, ()>>,
     pins: OnceLock<Pins>,
 }
 
 /// A received block, without its bytes.
-pub(super) struct Arrival {
+pub(crate) struct Arrival {
     cid: Cid,
     children: Vec<Fingerprint>,
 }
 
 impl Arrival {
-    pub(super) fn of(new: &LinkedBlock) -> Self {
+    pub(crate) fn of(new: &LinkedBlock) -> Self {
         Arrival {
             cid: *new.block.cid(),
             children: new.links.iter().map(Fingerprint::of).collect(),
@@ -48,30 +48,43 @@ impl Strays {
         }
     }
 
-    pub(super) fn list_in(&self, pins: &Pins) {
+    pub(crate) fn list_in(&self, pins: &Pins) {
         self.pins.get_or_init(|| pins.clone());
     }
 
-    /// Notes that a reader no longer waits for a block that is being stored.
-    pub(super) fn abandon(&self, cid: &Cid) {
+    /// Notes that nothing will lead to this block if it arrives.
+    pub(crate) fn expect(&self, cid: &Cid) {
         self.expected.lock().put(Fingerprint::of(cid), ());
     }
 
-    /// Notes whether these blocks were stored. Call it before readers get them, and follow their
-    /// links.
-    pub(super) fn note_put(&self, arrivals: &[Arrival], has_succeeded: bool) {
-        let mut expected = self.expected.lock();
-        for child in arrivals.iter().flat_map(|arrival| &arrival.children) {
-            if has_succeeded {
-                expected.pop(child);
-            } else {
-                expected.put(*child, ());
+    /// Notes how the put of these blocks has ended. Call it before readers get them, and follow
+    /// their links.
+    pub(crate) async fn note_put(
+        &self,
+        blocks: &Blocks,
+        arrivals: &[Arrival],
+        has_succeeded: bool,
+    ) {
+        for Arrival { cid, children } in arrivals {
+            if children.is_empty() {
+                continue;
+            }
+
+            // A put also succeeds for a block that only passes through.
+            let is_stored = blocks.has(cid).await.unwrap_or(false);
+            let mut expected = self.expected.lock();
+            for child in children {
+                if is_stored {
+                    expected.pop(child);
+                } else if !has_succeeded {
+                    expected.put(*child, ());
+                }
             }
         }
     }
 
     /// Lists the strays among delivered blocks as spare.
-    pub(super) async fn list(
+    pub(crate) async fn list(
         &self,
         blocks: &Blocks,
         arrivals: &[Arrival],

@@ -223,18 +223,19 @@ async fn check_space(world: &World, chance: &mut Chance) {
     if world.plan.duration >= LONG_RUN {
         tokio::time::sleep(Duration::from_secs(GRACE_TIME)).await;
         for member in &world.members {
-            let (_, former_bytes) = stored_bytes(world, member).await;
-            if former_bytes > 0 {
+            let (_, former) = stored_blocks(world, member).await;
+            if !former.is_empty() {
                 violation!(
-                    "after the grace time, {} keeps {former_bytes} bytes",
-                    member.name()
+                    "after the grace time, {} keeps {}",
+                    member.name(),
+                    former.join(", ")
                 );
             }
         }
     }
 
     for member in &world.members {
-        let (other_bytes, _) = stored_bytes(world, member).await;
+        let (other_bytes, _) = stored_blocks(world, member).await;
         let usable_bytes = member.plan.disk_bytes * USABLE_PERCENT / 100;
         let folder = world
             .library
@@ -255,19 +256,20 @@ async fn check_space(world: &World, chance: &mut Chance) {
     }
 }
 
-/// The bytes on a member that the cluster was never given, and those that it was.
-async fn stored_bytes(world: &World, member: &Member) -> (u64, u64) {
+/// The bytes on a member that the cluster was never given, and the CIDs of the other blocks.
+async fn stored_blocks(world: &World, member: &Member) -> (u64, Vec<String>) {
     let blocks = member.stored_blocks().await;
     let ledger = world.ledger.borrow();
 
-    let total: u64 = blocks.iter().map(|(_, bytes)| bytes).sum();
     let is_former = |block: Cid| {
         let is_own = member.role() == Role::Leecher && ledger.leechers_blocks.contains(&block);
         ledger.cluster_blocks.contains(&block) && !is_own
     };
-    let former = blocks
+    let (former, other): (Vec<_>, Vec<_>) = blocks
         .iter()
-        .filter(|(cid, _)| is_former(holds::key_of(cid)));
-    let former_bytes = former.map(|(_, bytes)| bytes).sum();
-    (total - former_bytes, former_bytes)
+        .partition(|(cid, _)| is_former(holds::key_of(cid)));
+
+    let other_bytes = other.iter().map(|(_, bytes)| bytes).sum();
+    let former = former.iter().map(|(cid, _)| cid.to_string()).collect();
+    (other_bytes, former)
 }

@@ -9,6 +9,7 @@ use std::sync::{
 use super::BlockSource;
 use crate::{
     base::Cid,
+    exchange::strays::Arrival,
     store::{
         StoreError,
         pins::{BlockClass, HoldGuard, Pins, SpareReason},
@@ -103,6 +104,24 @@ impl BlockSource {
             }
         };
         if let Err(error) = Box::pin(writing).await {
+            warn!(%error, "failed to record the root of fetched content");
+        }
+    }
+
+    /// Does for a block that this source has put what the exchange does for those that it puts.
+    pub(super) async fn list_strays(&self, arrival: Arrival, has_succeeded: bool, origin: Origin) {
+        let (Some(_), Some(exchange)) = (&self.member, &self.exchange) else {
+            return;
+        };
+
+        let strays = exchange.strays();
+        let arrivals = [arrival];
+        strays
+            .note_put(&self.blocks, &arrivals, has_succeeded)
+            .await;
+
+        let listing = strays.list(&self.blocks, &arrivals, origin == Origin::Cluster);
+        if let Err(error) = Box::pin(listing).await {
             warn!(%error, "failed to record the root of fetched content");
         }
     }

@@ -515,16 +515,25 @@ impl CollectionRun {
     fn execute(self) -> Result<(), ContentError> {
         let blocks = self.content.repo.blocks();
         let mut collection = blocks.collect()?;
-        let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
-        let mut pins_lack_blocks = false;
-        let on_marked = |marker: &Marker, marked| {
-            pins_lack_blocks |=
-                matches!(marked, Marked::All(RootClass::CompleteHolds)) && marker.lacks_leaves
-        };
-        walk.mark_roots(&self.content, || self.check_cancelled(), on_marked)?;
+        let check_cancelled = || self.check_cancelled();
+
+        let mut walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
+        let partial_holds =
+            walk.mark_complete_holds(&self.content, check_cancelled, &mut |_, _| ())?;
+        let pins_lack_blocks = walk.marker.lacks_leaves;
+        let (transient, lasting): (Vec<_>, Vec<_>) = partial_holds
+            .into_iter()
+            .partition(|(kind, _)| kind.is_transient());
+        walk.mark_partial_holds(lasting, check_cancelled)?;
+
+        // What only a running operation or task keeps of these has to stay spare.
+        let spare = self.spare_garbage(walk.marker);
+        walk.mark_partial_holds(transient, check_cancelled)?;
+        drop(walk);
+
         if self.keeps_forgotten {
             MarkWalk::lenient(&self.content, collection.marker(), self.runtime.clone())
-                .mark_class(&self.content, BlockClass::Held, || self.check_cancelled())?;
+                .mark_class(&self.content, BlockClass::Held, check_cancelled)?;
         }
         if let Err(error) = self.list_users_pins(collection.marker()) {
             // A full disk must not stop a collection.
@@ -538,8 +547,20 @@ impl CollectionRun {
         };
         drop(collection);
 
+        if let Err(error) = self.runtime.block_on(spare.list_orphans(&self.content)) {
+            warn!(%error, "failed to record the blocks below removed ones");
+        }
         self.free_space(removed, pins_lack_blocks)?;
         failure.map_or(Ok(()), Err)
+    }
+
+    /// The unmarked blocks below all spare roots. A failure to read them stops no collection.
+    fn spare_garbage(&self, marker: &Marker) -> SpareBlocks {
+        let walking = SpareBlocks::all(&self.content, marker, || self.check_cancelled());
+        self.runtime.block_on(walking).unwrap_or_else(|error| {
+            debug!(%error, "failed to walk the spare blocks");
+            SpareBlocks::default()
+        })
     }
 
     /// Lists the borrowed pins that lie inside the user's garbage as the user's. After the sweep

@@ -224,6 +224,12 @@ impl Sweep {
         drop(collection);
 
         self.runtime.block_on(async {
+            if reclaimed.blocks > 0
+                && let Err(error) = spare.list_orphans(&self.content).await
+            {
+                warn!(%error, "failed to record the blocks below removed ones");
+            }
+
             // Otherwise a crash could bring back blocks that no row leads to.
             blocks.sync().await?;
             self.content.prune(BlockClass::Spare, &due.rows).await

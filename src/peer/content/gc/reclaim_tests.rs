@@ -2,12 +2,14 @@
 
 use std::collections::HashSet;
 
-use futures::StreamExt;
+use futures::{StreamExt, future::BoxFuture};
+use parking_lot::Mutex;
 
-use super::{DueRoots, Reclaimed};
+use super::{ClusterNeeds, DueRoots, Reclaimed, Unknown};
 use crate::{
-    base::Cid,
+    base::{Block, Cid},
     content::{AddOptions, Content},
+    dag::{self, outline::Fingerprint},
     store::{Repo, StoreOptions, pins::BlockClass},
 };
 
@@ -88,6 +90,74 @@ async fn a_block_in_use_is_found_again_from_its_spare_root() {
 
     drop(in_use);
     assert_eq!(reclaim(&content, &[root], u64::MAX).await.blocks, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_in_use_stays_spare_when_its_root_is_collected() {
+    let folder = tempfile::tempdir().unwrap();
+    let content = content(&folder).for_cluster();
+    let root = add(&content, &[1, 2]).await;
+    let chunk = content.repo().blocks().links(&root).await.unwrap().unwrap()[0];
+
+    let in_use = content.hold(chunk).await.unwrap();
+    assert_eq!(content.collect().count().await, 2);
+
+    drop(in_use);
+    assert_eq!(reclaim(&content, &[chunk], u64::MAX).await.blocks, 1);
+}
+
+/// A leader that needs no block. While it is first asked, a fetch stores one.
+struct SlowLeader {
+    content: Content,
+    fetched: Mutex<Option<Block>>,
+}
+
+impl ClusterNeeds for SlowLeader {
+    fn is_member(&self) -> bool {
+        true
+    }
+
+    fn is_traced(&self) -> bool {
+        true
+    }
+
+    fn needed(&self, _: Vec<Fingerprint>) -> BoxFuture<'_, Result<Vec<Fingerprint>, Unknown>> {
+        let fetched = self.fetched.lock().take();
+        Box::pin(async move {
+            if let Some(block) = fetched {
+                let leaf = dag::with_links(block, Some(Vec::new())).unwrap();
+                let blocks = self.content.repo().blocks();
+                blocks.put_fetched(vec![leaf]).await.unwrap();
+            }
+            Ok(Vec::new())
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_arrives_during_a_sweep_stays_spare() {
+    for is_collection in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let content = content(&folder).for_cluster();
+        let root = add(&content, &[1, 2]).await;
+        let blocks = content.repo().blocks();
+        let chunk = blocks.links(&root).await.unwrap().unwrap()[0];
+
+        let bytes = blocks.get(&chunk).await.unwrap().unwrap();
+        let kept = content.remove_unless_kept(vec![chunk]).await.unwrap();
+        assert!(kept.is_empty());
+        content.set_cluster_needs(Box::new(SlowLeader {
+            content: content.clone(),
+            fetched: Mutex::new(Some(Block::verify(chunk, bytes).unwrap())),
+        }));
+
+        if is_collection {
+            assert_eq!(content.collect().count().await, 2);
+        } else {
+            assert_eq!(reclaim(&content, &[root], u64::MAX).await.blocks, 2);
+        }
+        assert_eq!(reclaim(&content, &[chunk], u64::MAX).await.blocks, 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

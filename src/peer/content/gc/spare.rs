@@ -6,7 +6,11 @@ use crate::{
         Content, ContentError,
         links::{LinkWalk, Repeats, StoredBlocks, is_invalid_block},
     },
-    store::blocks::Marker,
+    store::{
+        StoreError,
+        blocks::Marker,
+        pins::{BlockClass, SpareReason},
+    },
 };
 
 /// What a sweep does with a block.
@@ -39,9 +43,25 @@ pub(super) struct SpareBlocks {
     pub blocks: Vec<SpareBlock>,
     /// The borrowed pins that the walk has ended at.
     pub borrowed: Vec<Cid>,
+    /// The links to blocks that were not stored, each with the position of its parent.
+    absent: Vec<(Cid, usize)>,
 }
 
 impl SpareBlocks {
+    /// As [`SpareBlocks::below`], for all spare roots.
+    pub async fn all(
+        content: &Content,
+        marker: &Marker,
+        check_cancelled: impl Fn() -> Result<(), ContentError>,
+    ) -> Result<SpareBlocks, ContentError> {
+        let mut roots = Vec::new();
+        let mut pages = content.repo.pins().roots(BlockClass::Spare);
+        while let Some(page) = pages.next().await? {
+            roots.extend(page.iter().map(|row| row.root));
+        }
+        SpareBlocks::below(content, marker, roots, check_cancelled).await
+    }
+
     /// Walks the stored blocks below `roots`, down to the DAGs that are marked. A shared block
     /// counts for the first root that reaches it.
     pub async fn below(
@@ -66,7 +86,11 @@ impl SpareBlocks {
                 }
 
                 let block = reader.read(cid).await?;
-                let Some(size) = block.size else { continue };
+                let Some(size) = block.size else {
+                    found.absent.extend(parent.map(|parent| (cid, parent)));
+                    continue;
+                };
+
                 let is_archived = content.repo.blocks().is_archived(&cid);
                 let position = Some(found.blocks.len());
                 walk.follow_noted(block.links.iter().map(|link| (*link, position)))?;
@@ -150,5 +174,46 @@ impl SpareBlocks {
             marker.keep_alone(&block.cid);
         }
         self.change_fate(Fate::Stays, |block| marker.keeps(&block.cid));
+    }
+
+    /// After a sweep, lists the blocks as spare that were to go, and have outlived their parents.
+    /// So too those that arrive below a removed block. Unlisted, they would be the user's.
+    pub async fn list_orphans(&self, content: &Content) -> Result<(), StoreError> {
+        let blocks = content.repo.blocks();
+        let pins = content.repo.pins();
+        let is_stored = async |cid: &Cid| -> Result<bool, StoreError> {
+            Ok(blocks.is_archived(cid) || blocks.has(cid).await?)
+        };
+
+        let mut candidates = Vec::new();
+        for (cid, parent) in &self.absent {
+            if !is_stored(&self.blocks[*parent].cid).await? {
+                // Before the store is asked, so that either this or the exchange lists it.
+                if let Some(strays) = &content.strays {
+                    strays.expect(cid);
+                }
+                candidates.push(cid);
+            }
+        }
+        for block in self.going() {
+            if let Some(parent) = block.parent
+                && !is_stored(&self.blocks[parent].cid).await?
+            {
+                candidates.push(&block.cid);
+            }
+        }
+
+        let mut has_listed = false;
+        for cid in candidates {
+            if is_stored(cid).await? && pins.spare_reason(cid)?.is_none() {
+                pins.list_spare(*cid, SpareReason::Cached).await?;
+                has_listed = true;
+            }
+        }
+
+        if has_listed {
+            pins.save_lists().await?;
+        }
+        Ok(())
     }
 }

@@ -57,11 +57,8 @@ impl Sweep {
     }
 
     fn below_spare_roots(&self, collection: &mut Collection) -> Result<SpareBlocks, ContentError> {
-        let mut roots = Vec::new();
-        let mut pages = self.content.repo.pins().roots(BlockClass::Spare);
-        while let Some(page) = self.runtime.block_on(pages.next())? {
-            roots.extend(page.iter().map(|row| row.root));
-        }
-        self.walk(collection, roots)
+        let check_cancelled = || self.check_cancelled();
+        let walking = SpareBlocks::all(&self.content, collection.marker(), check_cancelled);
+        self.runtime.block_on(walking)
     }
 }
