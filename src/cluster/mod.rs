@@ -86,7 +86,9 @@ pub use view::{ClusterStatus, MeStatus, MemberStatus, Membership, Submitted, Via
 pub use {
     api::auto_role::{AutoRole, Credential},
     api::founding::Enrolment,
-    api::{backup, batches, catalog, changes, holds, job_leader, parts, rollout, space, versions},
+    api::{
+        backup, batches, catalog, changes, holds, job_leader, parts, rollout, space, undo, versions,
+    },
     founding::{FoundingOptions, read_secrets},
 };
 

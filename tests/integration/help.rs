@@ -44,6 +44,7 @@ const ELSEWHERE: &[&str] = &[
     "cluster recover",
     "cluster restore",
     "cluster pin rm",
+    "cluster pin restore",
     "cluster pin update",
     "pin remote add",
     "pin remote ls",

@@ -342,7 +342,11 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             ],
         );
         run(&format!("{kind} diff"), &["net@1", "net"]);
-        run(&format!("{kind} rm"), &["net@1", "--force"]);
+        for version in ["net@1", "net@2"] {
+            run(&format!("{kind} rm"), &[version, "--force"]);
+            run(&format!("{kind} restore"), &["--list"]);
+            run(&format!("{kind} restore"), &[version]);
+        }
     }
 
     run("plugin call", &["Greeter.greet"]);
@@ -1032,6 +1036,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     );
 
     run(worker, "cluster pin recover", &[]);
+    run(master, "cluster gc", &["--dry-run"]);
     run(master, "cluster gc", &[]);
     run(worker, "why", &[&cid]);
     run(worker, "share", &[&cid]);
@@ -1085,6 +1090,8 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         true
     );
     run(worker, "cluster pin rm", &[&cid]);
+    run(worker, "cluster pin restore", &["--list"]);
+    run(worker, "cluster pin restore", &[&cid]);
 
     run(leecher, "task submit", &["noop"]);
     run(

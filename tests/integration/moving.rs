@@ -454,6 +454,14 @@ fn a_locked_or_damaged_kubo_repo_is_reported() {
         error.contains("Kubo is running on") && error.contains("ipfs shutdown"),
         "{error}"
     );
+
+    // A refused import takes no keys either.
+    let new = dir.path().join("new");
+    fails(
+        &new,
+        &[&args[..], &["--with-keys", "--with-identity"]].concat(),
+    );
+    assert!(!new.join("identity.key").exists());
     drop(lock);
 
     // With one damaged block, the DAGs that contain it are skipped, and the rest is imported.

@@ -1,6 +1,8 @@
 //! `cluster gc`: collects garbage on all masters and workers.
 
-use serde_json::json;
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::names::Names;
 use crate::{
@@ -11,31 +13,125 @@ use crate::{
     },
     http::{
         Client,
-        rest::cluster_gc::{ClusterGcReply, CollectedMember},
+        rest::{
+            cluster_gc::{ClusterGcReply, CollectedMember, UncollectedMember},
+            usage::UsageReply,
+        },
     },
 };
 
-pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
+#[derive(Args, Debug)]
+pub struct GcArgs {
+    /// Delete nothing, and show what each member would delete
+    #[arg(long)]
+    dry_run: bool,
+    /// Also delete the copies of pins that the masters forgot, which may be the only ones
+    #[arg(long)]
+    forgotten: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct GcOutput {
+    #[serde(flatten)]
+    reply: ClusterGcReply,
+    /// With --dry-run, the most that each member would delete
+    garbage: Vec<Garbage>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Garbage {
+    /// Peer ID of the member
+    peer: String,
+    /// Bytes of unpinned content that users added or fetched there
+    user_bytes: u64,
+    /// Bytes of the cluster's released content, whose removal could still be undone
+    spare_bytes: u64,
+    /// With --forgotten, bytes of the copies that the masters forgot
+    forgotten_bytes: u64,
+}
+
+pub async fn run(args: GcArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     // A collection can take long, so only an explicit `--timeout` limits it.
-    let gc_client = client.clone().with_timeout(context.timeout_or(None));
-    let body = json!({});
-    let collecting = gc_client.post_json::<ClusterGcReply>("/api/v1/cluster/gc", &body);
-    let reply = with_waiting_line(context, "the members' collections", collecting).await?;
+    let patient = client.clone().with_timeout(context.timeout_or(None));
+    let output = if args.dry_run {
+        with_waiting_line(context, "the members' stores", measure(&args, &patient)).await?
+    } else {
+        with_waiting_line(
+            context,
+            "the members' collections",
+            collect(&args, &patient),
+        )
+        .await?
+    };
 
+    let GcOutput { reply, garbage } = &output;
     let names = Names::read(client).await;
-    context.show(&reply, || {
-        let lines: Vec<_> = reply.members.iter().map(line).collect();
-        names.annotate(&lines.join("\n"))
-    })?;
-    if reply.failed.is_empty() {
-        return Ok(());
-    }
+    let collected = reply.members.iter().map(line);
+    let lines = Vec::from_iter(collected.chain(garbage.iter().map(garbage_line)));
+    context.show(&output, || names.annotate(&lines.join("\n")))?;
 
-    let total = reply.members.len() + reply.failed.len();
+    let keepers = names.annotate(&reply.keep_forgotten.join(", "));
+    if !reply.failed.is_empty() {
+        return Err(failure(&args, reply, lines.len(), &names));
+    }
+    if args.forgotten && !keepers.is_empty() {
+        let message = format!("failed to delete the forgotten copies on {keepers}; try again");
+        return Err(Failure::new(message));
+    }
+    if !keepers.is_empty() {
+        context.note(&format!(
+            "the copies that the masters forgot stay on {keepers}; \
+             `ipfs-kit cluster pin restore --forgotten` pins them, and `--forgotten` deletes them"
+        ));
+    }
+    Ok(())
+}
+
+async fn collect(args: &GcArgs, client: &Client) -> Result<GcOutput, Failure> {
+    // Earlier releases know no parameter.
+    let query = Vec::from_iter(args.forgotten.then_some(("forgotten", "true")));
+    Ok(GcOutput {
+        reply: client.post_query("/api/v1/cluster/gc", &query).await?,
+        garbage: Vec::new(),
+    })
+}
+
+/// It calls another route than a collection, which an earlier release would run in any case.
+async fn measure(args: &GcArgs, client: &Client) -> Result<GcOutput, Failure> {
+    let usage: UsageReply = client.get_json("/api/v1/cluster/usage", &[]).await?;
+    let mut reply = ClusterGcReply::default();
+    let mut garbage = Vec::new();
+
+    for member in usage.members {
+        let peer = member.peer;
+        let Some(store) = member.store else {
+            let error = "it is away or too slow, or runs an earlier release".into();
+            reply.failed.push(UncollectedMember { peer, error });
+            continue;
+        };
+
+        if store.forgotten_bytes > 0 && !args.forgotten {
+            reply.keep_forgotten.push(peer.clone());
+        }
+        garbage.push(Garbage {
+            peer,
+            user_bytes: store.user_bytes,
+            spare_bytes: store.spare_bytes,
+            forgotten_bytes: store.forgotten_bytes * u64::from(args.forgotten),
+        });
+    }
+    Ok(GcOutput { reply, garbage })
+}
+
+/// `answered` is the number of the other members.
+fn failure(args: &GcArgs, reply: &ClusterGcReply, answered: usize, names: &Names) -> Failure {
+    let verb = if args.dry_run { "measure" } else { "collect" };
+    let failed = reply.failed.len();
     let mut message = format!(
-        "failed to collect garbage on {} of {total} members:",
-        reply.failed.len()
+        "failed to {verb} garbage on {failed} of {} members:",
+        answered + failed
     );
+
     for member in &reply.failed {
         message.push_str(&format!(
             "\n  {}: {}",
@@ -43,7 +139,7 @@ pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
             printable(&member.error)
         ));
     }
-    Err(Failure::new(message))
+    Failure::new(message)
 }
 
 fn line(member: &CollectedMember) -> String {
@@ -53,4 +149,20 @@ fn line(member: &CollectedMember) -> String {
         bytes(member.freed_bytes),
         bytes(member.used_bytes)
     )
+}
+
+fn garbage_line(garbage: &Garbage) -> String {
+    let mut line = format!(
+        "{} would delete up to {} of its users, and {} spare",
+        garbage.peer,
+        bytes(garbage.user_bytes),
+        bytes(garbage.spare_bytes)
+    );
+    if garbage.forgotten_bytes > 0 {
+        line.push_str(&format!(
+            ", and {} forgotten",
+            bytes(garbage.forgotten_bytes)
+        ));
+    }
+    line
 }

@@ -42,7 +42,6 @@ use crate::{
             MemberResourcesReply, TokenReply, TokenRequest, TokensReply,
         },
         rest::{
-            cluster_gc::ClusterGcReply,
             leechers::ListedLeecher,
             member_names::{Named, NamedStatus},
         },
@@ -132,13 +131,14 @@ Examples:
         command: ClusterPinCommand,
     },
     /// Collect garbage on all masters and workers; needs a master's daemon
-    #[command(after_help = json_help::<ClusterGcReply>("\
+    #[command(after_help = json_help::<gc::GcOutput>("\
 Runs `repo gc` on each member, so it also removes content that users have added or fetched there
 without pinning it. Exits with 1 if it fails on any member.
 
 Examples:
+  ipfs-kit cluster gc --dry-run
   ipfs-kit cluster gc"))]
-    Gc,
+    Gc(gc::GcArgs),
     /// Show and change settings of the whole cluster
     #[command(after_help = "Examples:
   ipfs-kit cluster config show")]
@@ -238,7 +238,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         ClusterCommand::Init { timing, private } => init(timing, private, client, context).await,
         ClusterCommand::OkToStop(args) => ok_to_stop::run(args, client, context).await,
-        ClusterCommand::Gc => gc::run(client, context).await,
+        ClusterCommand::Gc(args) => gc::run(args, client, context).await,
         ClusterCommand::Status { check } => status::run(check, client, context).await,
         ClusterCommand::Usage => usage::run(client, context).await,
         ClusterCommand::Peers => {

@@ -92,7 +92,8 @@ fn store_lines(members: &[MemberUsage]) -> Vec<String> {
         lines.push(row(sizes.map(bytes), &member.peer));
         if store.forgotten_bytes > 0 {
             notes.push(format!(
-                "{} holds {} that the masters forgot; pin it again, or run `ipfs-kit cluster gc`",
+                "{} holds {} that the masters forgot; run `ipfs-kit cluster pin restore --forgotten` \
+                 or `ipfs-kit cluster gc --forgotten`",
                 member.peer,
                 bytes(store.forgotten_bytes)
             ));

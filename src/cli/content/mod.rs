@@ -18,6 +18,7 @@ pub mod pull;
 pub mod refs;
 pub mod registry;
 pub mod resolve;
+mod restore;
 pub mod share;
 pub mod stat;
 pub mod unpin;

@@ -4,7 +4,10 @@ use std::{fmt::Display, path::PathBuf};
 
 use clap::{Args, Subcommand};
 
-use super::pull::{self, PullArgs};
+use super::{
+    pull::{self, PullArgs},
+    restore::{self, RestoreArgs},
+};
 use crate::{
     base::time,
     cli::{
@@ -100,6 +103,8 @@ Examples:
         #[arg(long)]
         force: bool,
     },
+    /// Bring back removed versions, with their numbers and aliases, while their files last
+    Restore(RestoreArgs),
 }
 
 #[derive(Args, Debug)]
@@ -239,8 +244,15 @@ async fn call(
                     .iter()
                     .map(|version| format!("removed {}", version.reference)),
             );
-            context.show(&reply, || lines.join("\n"))
+            context.show(&reply, || lines.join("\n"))?;
+
+            context.note(&format!(
+                "`ipfs-kit {kind} restore {}` undoes this while the files last",
+                restore::reference_of(&reply.removed)
+            ));
+            Ok(())
         }
+        Command::Restore(args) => restore::run(kind, args, client, context).await,
     }
 }
 

@@ -23,20 +23,8 @@ use crate::net::Privacy;
 
 /// How long the holds of a backup last unless they are renewed.
 pub const HOLD_TTL: Duration = Duration::from_secs(3_600);
-const OWNER_PREFIX: &str = "backup:";
 /// How long the cluster's status waits for the time of the last backup.
 const AGE_TIMEOUT: Duration = Duration::from_secs(2);
-
-fn owner_of(run: u64) -> String {
-    format!("{OWNER_PREFIX}{run:016x}")
-}
-
-/// Users may choose owners such as `backup:nightly`, which do not count.
-pub(super) fn is_backup_owner(owner: &str) -> bool {
-    let digits = owner.strip_prefix(OWNER_PREFIX);
-    let run = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    run.is_some_and(|run| owner_of(run) == owner)
-}
 
 /// What [`Cluster::restore_configuration`] has done.
 #[derive(Default)]
@@ -56,7 +44,7 @@ impl Cluster {
         roots: &[Cid],
         pool: Pool,
     ) -> Result<(), ClusterError> {
-        let owner = owner_of(run);
+        let owner = Owner::of_backup(run).to_string();
         let pool = Some(pool.checked()?);
         let expires_ms = Some(self.expiry_in(HOLD_TTL).await?);
         let entry = |root: &Cid| Entry {
@@ -89,7 +77,7 @@ impl Cluster {
             Box::pin(recording).await?;
         }
 
-        self.release_pins(&Owner::Named(owner_of(run)), None).await
+        self.release_pins(&Owner::of_backup(run), None).await
     }
 
     /// The age of the last complete backup; `None` without one, or if no leader answers promptly.

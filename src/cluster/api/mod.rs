@@ -27,4 +27,5 @@ mod shown;
 pub mod space;
 mod tasks;
 mod tokens;
+pub mod undo;
 pub mod versions;

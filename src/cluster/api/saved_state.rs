@@ -9,8 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::backup::is_backup_owner;
-use crate::base::{Cid, Kind, cid};
+use crate::base::{Cid, Kind};
 use crate::cluster::api_tokens::{ApiTokenRecord, saved_tokens};
 use crate::cluster::membership::recovery::read_header;
 use crate::cluster::model::{ClusterError, ClusterId, refused, storage};
@@ -18,7 +17,7 @@ use crate::cluster::raft;
 use crate::cluster::settings::privacy::Policy;
 use crate::cluster::state::{
     HOLDS_LEVEL, Row, StateError, StateRead, StateReader,
-    catalog::{Entry, Owner, RequestState},
+    catalog::{Entry, RequestState},
     group::{Group, Pool},
     records::{META, PINS, SETTINGS},
     registry::Position,
@@ -127,7 +126,7 @@ impl SavedState {
             }
         }
 
-        let uploads = holds.iter().filter(|hold| is_upload(hold));
+        let uploads = holds.iter().filter(|hold| hold.is_upload());
         let uploads = HashSet::<&str>::from_iter(uploads.map(|hold| &hold.id.owner[..])).len();
         holds.retain(is_lasting);
 
@@ -159,17 +158,8 @@ impl SavedState {
     }
 }
 
-/// Whether this is the lease of a running push or upload.
-fn is_upload(hold: &Entry) -> bool {
-    let root = hold.id.owner.strip_prefix("upload:");
-    let is_streamed = root.is_some_and(|root| cid::parse(root).is_ok());
-    let is_pushed = matches!(Owner::parse(&hold.id.owner), Owner::Versions(_));
-    hold.expires_ms.is_some() && (is_streamed || is_pushed)
-}
-
 /// Whether a hold keeps content that a user was promised. Parts follow from their roots.
 fn is_lasting(hold: &Entry) -> bool {
-    let is_of_backup = hold.expires_ms.is_some() && is_backup_owner(&hold.id.owner);
     let has_failed = hold.is_request_in(RequestState::Failed);
-    !(hold.is_part() || is_upload(hold) || is_of_backup || has_failed)
+    !(hold.is_part() || hold.is_upload() || hold.is_of_backup() || has_failed)
 }

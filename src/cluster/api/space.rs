@@ -33,11 +33,11 @@ const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long no root is measured after [`ROOT_TIMEOUT`] has expired, in milliseconds.
 const MEASURE_COOLDOWN_MS: u64 = 60_000;
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 /// The pause between two checks that a collecting member still answers.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-const CONCURRENT_CALLS: usize = 32;
+pub(super) const CONCURRENT_CALLS: usize = 32;
 
 impl Cluster {
     /// Awaits the `proposal` that pins `roots`, unless one of them fits on no member. The roots
@@ -276,7 +276,7 @@ async fn collect_on(link: &Link, peer: PeerId) -> Result<Collected, ClusterError
 }
 
 /// Sends a request to a member, which may be this node.
-async fn call(
+pub(super) async fn call(
     link: &Link,
     peer: PeerId,
     request: SpaceRequest,

@@ -37,6 +37,7 @@ impl Monitor {
                     problems.extend(task_problems);
                     problems.extend(self.tiers.alerts("tier-failing"));
                     problems.extend(self.privacy_gaps.alerts("privacy-gap"));
+                    problems.extend(self.forgotten.alerts("pins-forgotten"));
                     problems.extend(self.stranded_alert());
 
                     let (opened, closed) = alerts.update(problems, self.link.clock.now_ms());

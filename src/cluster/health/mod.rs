@@ -30,6 +30,7 @@ pub struct Monitor {
     pub outsiders: outsiders::Outsiders,
     pub tiers: tiers::ReportedProblems,
     pub privacy_gaps: tiers::ReportedProblems,
+    pub forgotten: tiers::ReportedProblems,
     /// The open alerts, known on the leader from its first check on.
     pub alerts: watch::Sender<Option<Vec<Alert>>>,
 }

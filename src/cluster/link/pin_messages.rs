@@ -372,6 +372,8 @@ pub enum CopiesRequest {
     Needed(Vec<PinId>),
     /// To the leader, which answers `Done`: the caller's S3 tier fails.
     TierProblem(String),
+    /// To the leader, which answers `Done`: the caller has copies of pins that the masters forgot.
+    ForgottenProblem(String),
     /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that
     /// member.
     List {

@@ -293,6 +293,7 @@ impl RpcRequest {
             RpcRequest::Registry(_) => &[PROTOCOL_1_4],
             RpcRequest::Space(request) if request.needs_1_5() => &[PROTOCOL_1_5],
             RpcRequest::Holds(request) if request.needs_1_5() => &[PROTOCOL_1_5],
+            RpcRequest::Copies(CopiesRequest::ForgottenProblem(_)) => &[PROTOCOL_1_5],
             RpcRequest::Space(_) | RpcRequest::Rollout(_) => &[PROTOCOL_1_4],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],

@@ -27,12 +27,16 @@ pub enum SpaceRequest {
     Links(Vec<Cid>),
     /// From a master: the links of those blocks that the member can fetch within seconds.
     FetchLinks(Vec<Cid>),
+    /// From a master: a page of the roots that the member holds because the masters forgot them.
+    Forgotten { after: Option<Cid> },
+    /// From a master: makes these forgotten roots spare.
+    ReleaseForgotten(Vec<Cid>),
 }
 
 impl SpaceRequest {
     /// Whether protocol 1.4.0 lacks the request.
     pub(super) fn needs_1_5(&self) -> bool {
-        matches!(self, Self::Needed(_) | Self::Links(_) | Self::FetchLinks(_))
+        !matches!(self, Self::Verdicts(_) | Self::Capacity | Self::Collect)
     }
 }
 
@@ -46,6 +50,22 @@ pub enum SpaceResponse {
     Needed(Needed),
     /// The links of the first blocks of the request, one at least.
     Links(Vec<Children>),
+    Forgotten(ForgottenPage),
+    Released,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ForgottenPage {
+    pub roots: Vec<ForgottenRoot>,
+    /// The `after` of the next page, if there may be one.
+    pub next: Option<Cid>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ForgottenRoot {
+    pub root: Cid,
+    /// Whether it was a pin or a part of one. Otherwise it only may have blocks of one.
+    pub was_pinned: bool,
 }
 
 /// The blocks that a member must not delete.

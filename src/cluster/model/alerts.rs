@@ -34,7 +34,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 21] = [
+pub(in crate::cluster) const ALL: [&str; 22] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -56,6 +56,7 @@ pub(in crate::cluster) const ALL: [&str; 21] = [
     "deletions-paused",
     "clock-jumped",
     "pins-in-one-zone",
+    "pins-forgotten",
 ];
 /// The names of the alerts that only the leader can detect; [`problems`] finds the others.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;

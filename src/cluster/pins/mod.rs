@@ -15,6 +15,7 @@
 //! - [`catalog`] and [`listing`] serve names, labels and owners, and [`holds`] answers `why` and
 //!   `cluster usage`.
 //! - [`space`] decides which roots members may reclaim, and [`needed`] which blocks they must keep.
+//! - Members report their copies of [`forgotten`] pins.
 //! - [`buckets`] finds copies that share an S3 bucket, and [`rollout`] checks whether members can be
 //!   stopped or replaced.
 
@@ -25,6 +26,7 @@ pub mod catalog;
 pub mod census;
 mod copy_limit;
 mod counts;
+pub mod forgotten;
 pub mod groups;
 pub mod holds;
 mod leader;

@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{PinTracker, Replicator, needed::sources, parts::survey::survey, status::status_of};
+use super::{
+    PinTracker, Replicator, forgotten, needed::sources, parts::survey::survey, status::status_of,
+};
 use crate::base::{Cid, Kind, PeerId, Role};
 use crate::cluster::link::{
     Link, Response, RpcRequest, RpcResponse,
@@ -46,6 +48,18 @@ pub async fn answer(
         (SpaceRequest::FetchLinks(cids), _) => {
             from.require(Role::Master)?;
             SpaceResponse::Links(sources::answer_fetch(&*member.data, cids).await)
+        }
+        (SpaceRequest::Forgotten { after }, _) => {
+            from.require(Role::Master)?;
+            // This member may not have noticed the new log yet.
+            Box::pin(verdicts(&member.link, Vec::new())).await?;
+            SpaceResponse::Forgotten(Box::pin(forgotten::page(&member.link, after)).await?)
+        }
+        (SpaceRequest::ReleaseForgotten(roots), _) => {
+            from.require(Role::Master)?;
+            let pins = member.link.repo.pins();
+            pins.release_forgotten(roots).await.map_err(storage)?;
+            SpaceResponse::Released
         }
         (SpaceRequest::Needed(blocks), Some(leader)) => {
             SpaceResponse::Needed(leader.needed(blocks).await?)

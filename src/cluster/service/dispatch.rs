@@ -326,6 +326,9 @@ impl Services {
             RpcRequest::Copies(CopiesRequest::TierProblem(problem)) => {
                 Ok(master.tiers.record(from, &problem))
             }
+            RpcRequest::Copies(CopiesRequest::ForgottenProblem(problem)) => {
+                Ok(master.forgotten.record(from, &problem))
+            }
             RpcRequest::Replicas { report, .. } => {
                 pins::server::replicas(pins, from, level, *report, wait_ms).await
             }

@@ -139,6 +139,7 @@ fn master_features(
         outsiders: Default::default(),
         tiers: Default::default(),
         privacy_gaps: Default::default(),
+        forgotten: Default::default(),
         link: link.clone(),
         raft: raft.clone(),
         members,
@@ -293,6 +294,7 @@ pub(crate) fn start(
             tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
             tasks.spawn("pacing of copies", pins::pacing::run(replicator.clone()));
             tasks.spawn("gaps in privacy", roster.clone().report_gaps());
+            tasks.spawn("forgotten copies", pins::forgotten::report(link.clone()));
             tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
             tasks.spawn(
                 "problems of tiers",

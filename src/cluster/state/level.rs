@@ -35,6 +35,8 @@ pub const HOLDS_LEVEL: u32 = 6;
 pub(crate) const REWIND_LEVEL: u32 = 7;
 /// From this level on every master deletes the row of a leecher that gets another role.
 pub(crate) const AUTHORS_LEVEL: u32 = 7;
+/// From this level on the removal of a user's pin leaves a row, by which it can be undone.
+pub(crate) const UNDO_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.

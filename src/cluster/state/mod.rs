@@ -43,7 +43,9 @@ pub use command::{Command, Entry, Event, PinChange, Reply, Request};
 pub use error::StateError;
 pub use level::FEATURE_LEVEL;
 pub use level::HOLDS_LEVEL;
-pub(crate) use level::{AUTHORS_LEVEL, PRIVACY_LEVEL, REWIND_LEVEL, ROWS_LEVEL, SPLIT_LEVEL};
+pub(crate) use level::{
+    AUTHORS_LEVEL, PRIVACY_LEVEL, REWIND_LEVEL, ROWS_LEVEL, SPLIT_LEVEL, UNDO_LEVEL,
+};
 pub(crate) use member_cache::MemberCache;
 pub(crate) use members::{NewEpoch, begin_epoch};
 pub(crate) use pruning::PRUNE_ABOVE;

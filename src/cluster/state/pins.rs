@@ -10,10 +10,11 @@ use crate::{
 use super::{
     HOLDS_LEVEL, MAX_HOLDERS, MAX_PINS,
     apply::EntryContext,
-    catalog::Catalog,
+    catalog::{Catalog, Entry, EntryId, USER},
     command::{Event, MAX_PIN_CHANGES, PinChange, Reply},
     error::StateError,
-    reader::{get, member_row},
+    group::Group,
+    reader::{StateReader, get, member_row},
     records::{self, PIN_CIDS, PINS, PinId},
 };
 
@@ -94,6 +95,21 @@ impl EntryContext<'_, '_> {
         self.events.push(Event::PinChanged { id, cid: pin.cid });
     }
 
+    fn remove_plain_pin(&mut self, id: PinId, pin: &PinRecord) -> Result<(), StateError> {
+        // A pin whose number of copies is changing has an older record too.
+        let records = StateReader::new(&*self.view).records_of(&pin.cid)?;
+        let is_newest = records.last().is_some_and(|(newest, _)| *newest == id);
+        self.remove_pin(id, pin);
+
+        if is_newest {
+            self.remember_removed(Entry {
+                pool: Some(Group::of(&id).pool),
+                ..Entry::plain(pin)
+            })?;
+        }
+        Ok(())
+    }
+
     pub(super) fn supersede(&mut self, pins: &[(PinId, PinId)]) -> Result<Reply, StateError> {
         for (id, replacement) in pins {
             let old: Option<PinRecord> = get(self.view, PINS, &id.0)?;
@@ -162,6 +178,9 @@ impl EntryContext<'_, '_> {
         let has_entries = self.level >= HOLDS_LEVEL && !Catalog(self.view).first(1)?.is_empty();
 
         for change in changes {
+            if let PinChange::Put { cid, .. } = change {
+                self.forget_removed(&EntryId::new(USER, cid))?;
+            }
             if has_entries && self.change_plain_pin(change)? {
                 // The catalog may have changed records that were read for later changes.
                 records.clear();
@@ -205,7 +224,7 @@ impl EntryContext<'_, '_> {
                 }
                 (PinChange::Remove { .. }, Some(old))
                     if old.task.is_none() && catalogued.contains(&old.cid) => {}
-                (PinChange::Remove { .. }, Some(old)) => self.remove_pin(*id, &old),
+                (PinChange::Remove { .. }, Some(old)) => self.remove_plain_pin(*id, &old)?,
                 (_, None) => {}
             }
         }

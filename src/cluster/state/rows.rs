@@ -173,19 +173,33 @@ impl EntryContext<'_, '_> {
         }
 
         // Delete expired rows by the earlier of the two times: either clock may be ahead.
-        let due = expiry_key(now_ms.min(self.meta.time_ms), "");
-        for (key, _) in self.view.range(META, EXPIRIES, Some(&due), MAX_EXPIRED)? {
-            self.view
-                .delete(META, [ROWS.as_bytes(), &key[due.len()..]].concat());
-            self.row_changed(&String::from_utf8_lossy(&key[due.len()..]));
-            self.view.delete(META, key);
-        }
+        self.delete_expired_rows(now_ms.min(self.meta.time_ms))?;
 
         for write in writes {
             self.put_row(write)?;
             self.row_changed(&write.path);
         }
         Ok(self.done())
+    }
+
+    /// Deletes some of the rows that have expired before `now_ms`.
+    pub(super) fn delete_expired_rows(&mut self, now_ms: u64) -> Result<(), StateError> {
+        let due = expiry_key(now_ms, "");
+        for (key, _) in self.view.range(META, EXPIRIES, Some(&due), MAX_EXPIRED)? {
+            self.view
+                .delete(META, [ROWS.as_bytes(), &key[due.len()..]].concat());
+            self.row_changed(&String::from_utf8_lossy(&key[due.len()..]));
+            self.view.delete(META, key);
+        }
+        Ok(())
+    }
+
+    /// Deletes a row, and writes nothing if there is none.
+    pub(super) fn delete_row(&mut self, path: &str) -> Result<(), StateError> {
+        match get::<Write>(self.view, META, &row_key(path))? {
+            Some(row) => self.put_row(&Write { value: None, ..row }),
+            None => Ok(()),
+        }
     }
 
     /// Reports a changed row as a changed setting, because [`Event`] is public and cannot get a new

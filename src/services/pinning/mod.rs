@@ -11,12 +11,14 @@ mod accounts;
 mod duties;
 mod error;
 mod follow;
+mod forgotten;
 mod local;
 mod reclaimer;
 pub mod remote;
 mod requests;
 mod schedule;
 mod scrub;
+mod undo;
 pub mod wire;
 
 use std::sync::Arc;

@@ -119,8 +119,6 @@ pub(super) struct Reclaimer {
     settled: Option<Settled>,
     /// The time that this round's sweeps have taken, without the waits for the leader.
     busy: Duration,
-    /// The log against which the forgotten copies were checked.
-    checked_history: Option<String>,
     /// Whether archived blocks were removed since their packs were last reclaimed.
     has_archived_garbage: bool,
 }
@@ -138,7 +136,6 @@ impl Reclaimer {
             exhausted: None,
             settled: None,
             busy: Duration::ZERO,
-            checked_history: None,
             has_archived_garbage: false,
         }
     }
@@ -180,15 +177,12 @@ impl Reclaimer {
         self.pins().remove_expired().await?;
         self.cluster.settle_uploads().await?;
 
-        if self.checked_history != self.pins().history()? {
-            self.check_forgotten().await?;
-        }
         self.keep_reserve().await?;
         if time::now() < self.next_round {
             return Ok(());
         }
 
-        self.check_forgotten().await?;
+        self.cluster.check_forgotten().await?;
         self.busy = Duration::ZERO;
         self.reclaim(Need::Age).await?;
         let pause = self.cycle.pause_after(self.busy);
@@ -405,24 +399,6 @@ impl Reclaimer {
             settled.stamps.extend(stamps);
         }
         Ok(reclaimed)
-    }
-
-    /// Ends the holds on those forgotten copies that the current log pins: if they are unpinned
-    /// later, that is intended.
-    async fn check_forgotten(&mut self) -> Result<(), PinningError> {
-        let history = self.pins().history()?;
-
-        let mut pages = self.pins().roots(BlockClass::Held);
-        while let Some(rows) = pages.next().await? {
-            let verdicts = self.cluster.verdicts(roots(&rows)).await?;
-            let pinned: Vec<ListedRoot> = std::iter::zip(rows, verdicts.each)
-                .filter_map(|(row, verdict)| (verdict != Verdict::Unpinned).then_some(row))
-                .collect();
-            self.pins().unlist(BlockClass::Held, &pinned).await?;
-        }
-
-        self.checked_history = history;
-        Ok(())
     }
 }
 

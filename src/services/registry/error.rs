@@ -47,6 +47,11 @@ pub enum RegistryError {
         min: usize,
         reason: String,
     },
+    #[error("failed to restore {reference}: {source}")]
+    NotRestored {
+        reference: String,
+        source: Box<RegistryError>,
+    },
     #[error("too many uploads are waiting to be pushed ({0}); try again in a minute")]
     TooManyUploads(usize),
     #[error("failed to read the table of datasets and models: {0}")]
@@ -86,6 +91,7 @@ impl HasKind for RegistryError {
             | RegistryError::HasAlias { .. }
             | RegistryError::Upgrading => Kind::Conflict,
             RegistryError::TooFewCopies { .. } => Kind::Conflict,
+            RegistryError::NotRestored { source, .. } => source.kind(),
             RegistryError::TooManyUploads(_) => Kind::Busy,
             RegistryError::Damaged(_) => Kind::Corrupt,
             RegistryError::Store(error) => error.kind(),

@@ -9,7 +9,7 @@ use std::{
 use super::{
     Collection, Move, RegistryError, Result, Version,
     reference::Selector,
-    rows::{Item, Origin, Row, StoredRow, VersionRow},
+    rows::{Former, Item, Origin, Row, StoredRow, VersionRow},
 };
 use crate::base::{Cid, OrderBy, PeerId};
 
@@ -18,6 +18,19 @@ use crate::base::{Cid, OrderBy, PeerId};
 pub(super) struct Author {
     pub peer: PeerId,
     pub now_ms: u64,
+}
+
+/// The tombstone of a version.
+pub(super) struct Removal {
+    pub id: Cid,
+    pub number: u32,
+    pub was: Option<Box<Former>>,
+}
+
+impl Removal {
+    fn removed_ms(&self) -> Option<u64> {
+        self.was.as_ref().map(|was| was.removed_ms)
+    }
 }
 
 pub(super) struct History {
@@ -29,8 +42,8 @@ pub(super) struct History {
     pub moves: Vec<Move>,
     /// The id that each alias points to.
     aliases: BTreeMap<String, String>,
-    /// The numbers of removed versions by their ids.
-    removed: BTreeMap<String, u32>,
+    /// The removed versions, oldest first.
+    pub removals: Vec<Removal>,
     /// The versions that are known to have no hold.
     unheld: HashSet<Cid>,
 }
@@ -39,7 +52,7 @@ impl History {
     pub fn new(collection: Collection, name: &str, rows: Vec<StoredRow>) -> History {
         let mut versions = Vec::new();
         let mut moves = Vec::new();
-        let mut removed = BTreeMap::new();
+        let mut removals = Vec::new();
         let mut unheld = HashSet::new();
         for StoredRow { row, origin } in rows {
             match row.item {
@@ -49,14 +62,13 @@ impl History {
                     }
                     versions.push(*version);
                 }
-                Item::Removed { id, number } => {
-                    removed.insert(id.to_string(), number);
-                }
+                Item::Removed { id, number, was } => removals.push(Removal { id, number, was }),
                 Item::Move(moved) => moves.push(moved),
             }
         }
 
         versions.order_by_key(|version| Reverse((version.number, version.id)));
+        removals.order_by_key(|removal| (removal.number, removal.id));
         moves.order_by_key(|one| {
             Reverse((
                 one.sequence,
@@ -80,7 +92,7 @@ impl History {
             versions,
             moves,
             aliases,
-            removed,
+            removals,
             unheld,
         }
     }
@@ -125,13 +137,13 @@ impl History {
         let History {
             collection, name, ..
         } = self;
-        let removed = match selector {
-            Selector::Number(number) => self.removed.values().find(|removed| *removed == number),
-            Selector::Id(id) => self.removed.get(id),
-            Selector::Latest | Selector::Alias(_) => None,
-        };
+        let removed = self.removals.iter().find(|removal| match selector {
+            Selector::Number(number) => removal.number == *number,
+            Selector::Id(id) => removal.id.to_string() == *id,
+            Selector::Latest | Selector::Alias(_) => false,
+        });
         let problem = match (removed, selector) {
-            (Some(number), _) => format!("{name}@{number} was removed"),
+            (Some(removal), _) => format!("{name}@{} was removed", removal.number),
             (None, Selector::Alias(_)) => format!("'{name}' has no such alias"),
             (None, _) => format!("'{name}' has no such version"),
         };
@@ -143,7 +155,61 @@ impl History {
     }
 
     pub fn was_removed(&self, id: &Cid) -> bool {
-        self.removed.contains_key(&id.to_string())
+        self.removals.iter().any(|removal| removal.id == *id)
+    }
+
+    /// The removed versions that a selector means, oldest first; one at least. If it means several,
+    /// those that were removed last.
+    pub fn select_removed(&self, selector: &Selector) -> Result<Vec<&Removal>> {
+        let is_selected = |removal: &&Removal| match selector {
+            Selector::Latest => removal.was.is_some(),
+            Selector::Number(number) => removal.number == *number,
+            Selector::Alias(alias) => self.former_aliases(removal).contains(alias),
+            Selector::Id(id) => removal.id.to_string() == *id,
+        };
+        let mut selected = Vec::from_iter(self.removals.iter().filter(is_selected));
+
+        let Some(last_ms) = selected.iter().map(|removal| removal.removed_ms()).max() else {
+            let History {
+                collection, name, ..
+            } = self;
+            return Err(RegistryError::NotFound(format!(
+                "no such version of '{name}' is removed; see `ipfs-kit {collection} restore --list`"
+            )));
+        };
+        selected.retain(|removal| removal.removed_ms() == last_ms);
+        Ok(selected)
+    }
+
+    /// The aliases that were removed together with a version.
+    pub fn former_aliases(&self, removal: &Removal) -> Vec<String> {
+        let id = removal.id.to_string();
+        let mut aliases = Vec::new();
+
+        for (position, moved) in self.moves.iter().enumerate() {
+            if moved.id.is_some() || Some(moved.created_ms) != removal.removed_ms() {
+                continue;
+            }
+            let mut earlier = self.moves[position + 1..].iter();
+            let previous = earlier.find(|earlier| earlier.alias == moved.alias);
+            if previous.is_some_and(|previous| previous.id.as_ref() == Some(&id)) {
+                aliases.push(moved.alias.clone());
+            }
+        }
+
+        aliases.sort();
+        aliases
+    }
+
+    /// The number of a removed version that comes back, unless a version of another node has it.
+    pub fn number_to_restore(&self, removal: &Removal) -> Result<u32> {
+        let number = removal.number;
+        if self.versions.iter().any(|version| version.number == number) {
+            return Err(RegistryError::Invalid(
+                "another version has its number by now; remove that one first".into(),
+            ));
+        }
+        Ok(number)
     }
 
     /// The id that an alias points to.
@@ -179,7 +245,7 @@ impl History {
             .versions
             .iter()
             .map(|version| version.number)
-            .chain(self.removed.values().copied());
+            .chain(self.removals.iter().map(|removal| removal.number));
         self.successor(numbers.max())
     }
 
@@ -223,9 +289,17 @@ impl History {
                 rows.extend(self.move_alias(&alias, None, author)?);
             }
 
+            let was = Former {
+                content: version.content,
+                size: version.record.size,
+                author: version.author,
+                created_ms: version.created_ms,
+                removed_ms: author.now_ms,
+            };
             rows.push(self.row(Item::Removed {
                 id: version.id,
                 number: version.number,
+                was: Some(Box::new(was)),
             }));
         }
         Ok(rows)

@@ -19,6 +19,7 @@ mod spread;
 mod sync;
 mod table;
 mod transfer;
+mod undo;
 mod upkeep;
 mod version;
 
@@ -37,6 +38,7 @@ pub use self::{
     reference::{Collection, Reference, check_alias, check_name},
     restore::{SavedName, SavedVersion},
     transfer::{export, import},
+    undo::{RemovedList, RemovedVersion, RestoredVersions},
     version::{Draft, List, Log, Move, Version},
 };
 use self::{
@@ -133,6 +135,8 @@ impl Registry {
         // version that the user has never seen.
         let mut ids = HashSet::new();
         let mut removed = Vec::new();
+        // One time for all rows, by which they are brought back together.
+        let author = self.author();
         let mut plan = |history: &History, authority: Authority<'_>| {
             if matches!(authority, Authority::Upgrading(_)) {
                 return Err(RegistryError::Upgrading);
@@ -159,7 +163,7 @@ impl Registry {
                 .rev()
                 .filter(|version| ids.contains(&version.id))
                 .collect();
-            history.remove(&remaining, force, self.author())
+            history.remove(&remaining, force, author)
         };
         Box::pin(self.change(collection, &reference.name, None, &mut plan)).await?;
         Ok(removed)
@@ -201,21 +205,11 @@ impl Registry {
 
     /// The latest version of each name, in the order of the names.
     pub async fn list(&self, collection: Collection) -> Result<List> {
-        let scope = Scope::Collection(collection);
-        let staleness = self.refresh(scope).await?;
-
-        let mut by_name = BTreeMap::<String, Vec<StoredRow>>::new();
-        for stored in self.visible_rows(scope).await? {
-            by_name
-                .entry(stored.row.name.clone())
-                .or_default()
-                .push(stored);
-        }
+        let staleness = self.refresh(Scope::Collection(collection)).await?;
 
         let stale = staleness.is_some();
         let mut versions = Vec::new();
-        for (name, rows) in by_name {
-            let history = History::new(collection, &name, rows);
+        for (_, history) in self.histories(collection).await? {
             if let Some(latest) = history.versions.first() {
                 versions.push(Version {
                     stale,
@@ -282,6 +276,23 @@ impl Registry {
             name,
             self.visible_rows(Scope::Name(collection, name)).await?,
         ))
+    }
+
+    /// Each name with its history, in the order of the names.
+    async fn histories(&self, collection: Collection) -> Result<Vec<(String, History)>> {
+        let mut by_name = BTreeMap::<String, Vec<StoredRow>>::new();
+        for stored in self.visible_rows(Scope::Collection(collection)).await? {
+            by_name
+                .entry(stored.row.name.clone())
+                .or_default()
+                .push(stored);
+        }
+
+        let histories = by_name.into_iter().map(|(name, rows)| {
+            let history = History::new(collection, &name, rows);
+            (name, history)
+        });
+        Ok(histories.collect())
     }
 
     async fn visible_rows(&self, scope: Scope<'_>) -> Result<Vec<StoredRow>> {

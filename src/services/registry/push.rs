@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{
     Collection, Draft, Registry, RegistryError, Result, Version,
-    history::History,
+    history::{History, Removal},
     records,
     reference::Selector,
     rows::{Item, Scope, VersionRow},
@@ -41,17 +41,19 @@ pub(super) struct Upload {
 }
 
 /// A version that has everything but its number.
-struct Candidate<'a> {
-    collection: Collection,
-    draft: &'a Draft,
-    id: Cid,
-    content: Cid,
+pub(super) struct Candidate<'a> {
+    pub collection: Collection,
+    pub draft: &'a Draft,
+    pub id: Cid,
+    pub content: Cid,
     /// `None` if the push repeats the existing version `id`.
-    record: Option<Record>,
+    pub record: Option<Record>,
     /// Whether the version is a spread pin with its content as a part, which this node need not
     /// fetch.
-    is_in_parts: bool,
-    fence: Option<&'a JobLeader>,
+    pub is_in_parts: bool,
+    pub fence: Option<&'a JobLeader>,
+    /// Set if this is a removed version that comes back.
+    pub removal: Option<&'a Removal>,
 }
 
 impl Registry {
@@ -192,6 +194,7 @@ impl Registry {
             record,
             is_in_parts,
             fence,
+            removal: None,
         };
         match cluster {
             None => self.commit_version(&candidate).await,
@@ -244,7 +247,7 @@ impl Registry {
 
     /// Holds a version in the cluster under a lease, waits for its copies if `wait` is set, and
     /// commits it.
-    async fn copy_and_commit(
+    pub(super) async fn copy_and_commit(
         &self,
         cluster: &Cluster,
         authority: Authority<'_>,
@@ -320,7 +323,7 @@ impl Registry {
         committed
     }
 
-    async fn commit_version(&self, candidate: &Candidate<'_>) -> Result<Version> {
+    pub(super) async fn commit_version(&self, candidate: &Candidate<'_>) -> Result<Version> {
         let selector = Selector::Id(candidate.id.to_string());
         let mut is_upgrading = false;
 
@@ -333,20 +336,29 @@ impl Registry {
                 (Ok(_), _) => {}
                 (Err(removed), None) => return Err(removed),
                 (Err(_), Some(record)) => {
+                    let number = match candidate.removal {
+                        Some(removal) => history.number_to_restore(removal)?,
+                        None => history.next_number()?,
+                    };
+                    let was = candidate.removal.and_then(|removal| removal.was.as_ref());
+
                     rows.push(history.row(Item::Version(Box::new(VersionRow {
                         id: candidate.id,
-                        number: history.next_number()?,
+                        number,
                         content: candidate.content,
                         record: record.clone(),
-                        author: author.peer,
-                        created_ms: author.now_ms,
+                        author: was.map_or(author.peer, |was| was.author),
+                        created_ms: was.map_or(author.now_ms, |was| was.created_ms),
                         is_held: true,
                         has_old_pins: is_upgrading,
                     }))))
                 }
             }
             for alias in &candidate.draft.aliases {
-                rows.extend(history.move_alias(alias, Some(candidate.id), author)?);
+                // A version that comes back takes no alias from another.
+                if candidate.removal.is_none() || history.target_of(alias).is_none() {
+                    rows.extend(history.move_alias(alias, Some(candidate.id), author)?);
+                }
             }
             Ok(rows)
         };

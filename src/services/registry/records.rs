@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
 use serde_json::json;
 
 use super::{
@@ -64,6 +65,35 @@ pub(super) fn manifest(record: &Record, root: Cid, nonce: [u8; 16]) -> Vec<u8> {
         "nonce": data_encoding::HEXLOWER.encode(&nonce),
     });
     manifest.to_string().into_bytes()
+}
+
+/// The reverse of [`manifest`]: the CID of the files, and the record without its size.
+pub(super) fn from_manifest(dag_json: &[u8]) -> Option<(Cid, Record)> {
+    #[derive(Deserialize)]
+    struct Manifest {
+        r#type: Option<String>,
+        name: Option<String>,
+        message: Option<String>,
+        properties: BTreeMap<String, Property>,
+        sources: Vec<String>,
+        content: BTreeMap<String, String>,
+    }
+
+    let mut manifest: Manifest = serde_json::from_slice(dag_json).ok()?;
+    let root = cid::parse(manifest.content.get("/")?).ok()?;
+    let sources = manifest.sources.iter().map(|text| cid::parse(text).ok());
+    // The manifests of earlier releases have the number.
+    manifest.properties.remove(NUMBER);
+
+    let record = Record {
+        name: manifest.name,
+        description: manifest.message,
+        media_type: manifest.r#type,
+        derived_from: sources.collect::<Option<_>>()?,
+        properties: manifest.properties,
+        ..Record::default()
+    };
+    Some((root, record))
 }
 
 pub(super) fn of_version(version: &VersionRow) -> (Cid, Record) {

@@ -142,7 +142,7 @@ fn plan_versions(
     for row in saved.rows() {
         let (id, number) = match &row.item {
             Item::Version(version) => (version.id, version.number),
-            Item::Removed { id, number } => (*id, *number),
+            Item::Removed { id, number, .. } => (*id, *number),
             Item::Move(_) => continue,
         };
         if current.has(&id) {
@@ -157,7 +157,11 @@ fn plan_versions(
                 row.reference(number)
             )),
             (false, false) if !current.was_removed(&id) => {
-                rows.push(current.row(Item::Removed { id, number }));
+                rows.push(current.row(Item::Removed {
+                    id,
+                    number,
+                    was: None,
+                }));
             }
             (false, _) => {}
         }

@@ -23,8 +23,22 @@ pub(super) enum Item {
     Removed {
         id: Cid,
         number: u32,
+        /// Released builds neither write nor read it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        was: Option<Box<Former>>,
     },
     Move(Move),
+}
+
+/// What a tombstone keeps of its version, beside that which the manifest has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Former {
+    pub content: Cid,
+    pub size: Option<u64>,
+    pub author: PeerId,
+    pub created_ms: u64,
+    /// Also the time of the moves that removed its aliases.
+    pub removed_ms: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -130,7 +130,7 @@ fn batch_of(rows: &[StoredRow]) -> Batch {
 
         let (id, number) = match &stored.row.item {
             Item::Version(version) => (version.id, version.number),
-            Item::Removed { id, number } => (*id, *number),
+            Item::Removed { id, number, .. } => (*id, *number),
             Item::Move(_) => continue,
         };
         batch.put(

@@ -21,6 +21,8 @@ pub struct Imported {
     pub versions: u64,
     /// The versions of which neither this node nor its cluster has a complete copy.
     pub without_files: u64,
+    /// The references of the export's versions that stay removed.
+    pub removed: Vec<String>,
     /// Why the cluster does not hold the versions yet.
     pub unsent: Option<RegistryError>,
 }
@@ -64,9 +66,16 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
         .collect();
 
     let is_member = registry.role()?.is_some();
+    let mut imported = Imported::default();
     let mut new = Vec::new();
     for mut row in rows {
         let known = table.row(&row.key())?;
+        if let (Some(version), Some(known)) = (row.version(), &known)
+            && known.row.version().is_none()
+        {
+            imported.removed.push(row.reference(version.number));
+        }
+
         let is_settled = known
             .as_ref()
             .is_some_and(|known| !row.completes(&known.row));
@@ -92,7 +101,6 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
     writer.put(&new).await?;
     drop(writer);
 
-    let mut imported = Imported::default();
     let mut incomplete = Vec::new();
     for key in &keys {
         if let Some(stored) = table.row(key)?

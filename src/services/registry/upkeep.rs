@@ -120,7 +120,7 @@ impl Registry {
             let mut is_finished = true;
 
             for stored in self.table.rows(scope).await? {
-                if let Item::Removed { id, number } = stored.row.item {
+                if let Item::Removed { id, number, .. } = stored.row.item {
                     self.remove_leftovers(&stored.row, id, number).await?;
                 } else if role != Some(Role::Leecher) && stored.origin != Origin::Foreign {
                     is_finished &= self

@@ -82,7 +82,8 @@ pub struct ListedRoot {
     pub since_ms: u64,
     /// Random, so that a decision about a row does not apply to a later row of the same root.
     pub stamp: u64,
-    /// [`SpareReason::Cached`]. Released builds skip this field, but could not read another state.
+    /// [`SpareReason::Cached`], or for a held root that it was no pin. Released builds skip this
+    /// field, but could not read another state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_cached: bool,
 }
@@ -101,6 +102,11 @@ impl ListedRoot {
     /// The time since the root was listed; 0 if the clock was set back.
     pub fn age_ms(&self) -> u64 {
         time::unix_ms().saturating_sub(self.since_ms)
+    }
+
+    /// Whether this forgotten root was a pin or a part of one.
+    pub fn was_pinned(&self) -> bool {
+        !self.is_cached
     }
 
     /// Why this root is spare, if it is.
@@ -156,6 +162,12 @@ impl RootPages {
         }
     }
 
+    /// Skips the rows up to this root.
+    pub fn after(mut self, root: Option<Cid>) -> Self {
+        self.after = root.map(|root| root.to_bytes());
+        self
+    }
+
     /// The next rows, if there are any. The first call saves the pending ones.
     pub async fn next(&mut self) -> Result<Option<Vec<ListedRoot>>, StoreError> {
         if self.after.is_none() {
@@ -200,6 +212,25 @@ impl Pins {
             SpareReason::Abandoned => row.state = StoredState::Leftover,
         }
         self.queue_row(BlockClass::Spare, row).await
+    }
+
+    /// Lists a root as held that was no pin, but may have blocks of one. A row that exists stays.
+    pub(super) async fn list_in_doubt(&self, root: Cid) -> Result<(), StoreError> {
+        let class = BlockClass::Held;
+        let pending = self
+            .lists
+            .pending()
+            .get(&(class, root))
+            .map(Option::is_some);
+        if pending.map_or_else(|| self.is_saved(class, &root), Ok)? {
+            return Ok(());
+        }
+
+        let row = ListedRoot {
+            is_cached: true,
+            ..ListedRoot::new(root)
+        };
+        self.queue_row(class, row).await
     }
 
     async fn queue_row(&self, class: BlockClass, row: ListedRoot) -> Result<(), StoreError> {
@@ -408,7 +439,7 @@ impl Pins {
 
 /// Lists a root as spare, unless the user's own pin has it: [`list_unpinned`] would take the row
 /// for a hand-over.
-fn put_spare(tx: &mut Transaction<'_>, row: ListedRoot) {
+pub(super) fn put_spare(tx: &mut Transaction<'_>, row: ListedRoot) {
     let is_users = match record_in(tx, &row.root) {
         Ok(pin) => pin.is_some_and(|pin| pin.kind == PinKind::Recursive && !pin.is_borrowed),
         Err(_) => true,

@@ -2,10 +2,13 @@
 //!
 //! After a restore or a recovery the cluster has another log, in which a missing pin does not mean
 //! that anyone has removed it. So all content of the former log is listed as [`BlockClass::Held`],
-//! until the new log pins it or the operator collects garbage. Start with [`Pins::adopt_history`].
+//! until the new log pins it or the operator releases it. Start with [`Pins::adopt_history`].
 
-use super::{BlockClass, OwnerKind, Pins, SpareReason, damaged};
-use crate::{base::spawn_blocking, store::StoreError};
+use super::{BlockClass, ListedRoot, OwnerKind, Pins, SpareReason, classes::put_spare, damaged};
+use crate::{
+    base::{Cid, spawn_blocking},
+    store::StoreError,
+};
 
 /// The table with the name of the cluster's log.
 const HISTORY_TABLE: &str = "root_lists";
@@ -49,9 +52,17 @@ impl Pins {
                 .await
                 .map_err(|_| StoreError::Closed)??;
             for hold in holds {
-                self.list_root(BlockClass::Held, hold.root).await?;
+                match kind {
+                    OwnerKind::ClusterCopy | OwnerKind::Upload => {
+                        self.list_root(BlockClass::Held, hold.root).await?
+                    }
+                    _ => self.list_in_doubt(hold.root).await?,
+                }
             }
         }
+
+        // `list_in_doubt` would not see a row while it is being saved.
+        self.save_lists().await?;
         if is_all_in_doubt {
             self.hold_spare_roots(known.is_some()).await?;
         }
@@ -66,6 +77,31 @@ impl Pins {
         .await
     }
 
+    /// Makes those of `roots` spare that are forgotten, with a new grace time.
+    #[doc(hidden)]
+    pub async fn release_forgotten(&self, roots: Vec<Cid>) -> Result<(), StoreError> {
+        let table = BlockClass::Held.table();
+        let mut forgotten = Vec::new();
+        for root in roots {
+            if self.is_saved(BlockClass::Held, &root)? {
+                forgotten.push(root);
+            }
+        }
+
+        self.change_lists(move |tx| {
+            for root in forgotten {
+                tx.delete(table, root.to_bytes());
+                put_spare(tx, ListedRoot::new(root));
+            }
+            Ok(())
+        })
+        .await?;
+
+        self.note_ended_hold();
+        self.note_release();
+        Ok(())
+    }
+
     /// Holds the spare roots, as any of them may be the last copy of a forgotten pin. Without a
     /// former log, the cached ones are what this node has read since it joined.
     async fn hold_spare_roots(&self, has_former_log: bool) -> Result<(), StoreError> {
@@ -78,7 +114,7 @@ impl Pins {
                     SpareReason::Abandoned => false,
                 };
                 if is_in_doubt {
-                    self.list_root(BlockClass::Held, row.root).await?;
+                    self.list_in_doubt(row.root).await?;
                 }
             }
         }

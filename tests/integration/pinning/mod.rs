@@ -18,6 +18,7 @@ mod space;
 mod spread;
 mod streaming;
 mod uncopied;
+mod undo;
 mod unfinished;
 mod zones;
 

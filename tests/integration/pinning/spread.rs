@@ -37,7 +37,7 @@ pub fn await_capacities(master: &Daemon) {
 }
 
 /// 24 files of 1 MiB, and one of 10 MiB in a subfolder. Returns their paths.
-fn write_folder(folder: &Path) -> Vec<String> {
+pub fn write_folder(folder: &Path) -> Vec<String> {
     std::fs::create_dir_all(folder.join("deep")).unwrap();
     let mut files: Vec<_> = (0..24)
         .map(|number| (format!("f{number:02}"), data(number, 1)))

@@ -1,6 +1,7 @@
 //! Datasets and models: versions, aliases, lineage, and their way to other members.
 
 mod agreement;
+mod undo;
 mod update;
 mod upgrade;
 

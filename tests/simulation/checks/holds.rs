@@ -86,7 +86,8 @@ pub struct Ledger {
     pub cluster_blocks: BTreeSet<Cid>,
     /// Those of them that were added on the leecher, and so stay its user's own there.
     pub leechers_blocks: BTreeSet<Cid>,
-    /// The roots that updates have moved pins away from.
+    /// The roots that may be pinned although no user counts on them: updates have moved pins away
+    /// from them, or their restore has failed.
     pub replaced_roots: BTreeSet<String>,
 }
 

@@ -31,6 +31,7 @@ pub enum Call {
     Gather,
     /// The same by `cluster pin update`.
     Update,
+    /// Removes a pin or a version, and sometimes brings it back.
     Unpin,
     Push,
     Pull,
@@ -101,6 +102,7 @@ async fn make(world: &World, call: Call, member: &Member, chance: &mut Chance) -
         }
         Call::Gather => pins::gather(world, member, chance).await,
         Call::Update => pins::update(world, member, chance).await,
+        Call::Unpin if chance.percent(50) => pins::remove_and_undo(world, member, chance).await,
         Call::Unpin => pins::remove_any(world, member, chance).await,
         Call::Push => {
             let bytes = room_for_content(world, chance).await?;

@@ -11,7 +11,7 @@ use crate::{
     checks::holds::{self, Hold, Owner, block_key},
     kernel::now,
     member::{Member, Reply},
-    world::{World, require, text},
+    world::{World, list, require, text},
 };
 
 const PINS: &str = "/api/v2/cluster/pins";
@@ -171,10 +171,45 @@ async fn pin_folder_of(
 
 /// Removes a pin of the cluster, or a version of a dataset.
 pub async fn remove_any(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
-    let hold = world.ledger.borrow_mut().release_any(chance);
-    let Hold { dag, owner, .. } = hold.ok_or("there is nothing to remove")?;
+    Ok(remove(world, member, chance).await?.dag.root)
+}
 
-    let (route, request) = match owner {
+/// Removes a pin or a version, and regrets it. The content may be gone by then, but a restore that
+/// succeeds is a promise again.
+pub async fn remove_and_undo(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let hold = remove(world, member, chance).await?;
+    let root = hold.dag.root.clone();
+    tokio::time::sleep(chance.seconds(1, 60)).await;
+
+    let bytes = world.ledger.borrow().cluster_bytes() + hold.dag.bytes;
+    require(bytes <= world.plan.budget_bytes(), || "no room".into())?;
+
+    let (route, request) = match &hold.owner {
+        Owner::Version(reference) => {
+            let request = json!({"kind": "dataset", "reference": reference});
+            ("/api/v2/registry/restore", request)
+        }
+        _ => ("/api/v2/cluster/pins/restore", json!({"pins": [root]})),
+    };
+    let restoring = async {
+        let reply = world.any_writer(chance).post(route, request).await?;
+        require(list(&reply["failures"]).is_empty(), || reply.to_string())
+    };
+
+    if let Err(error) = restoring.await {
+        world.ledger.borrow_mut().replaced_roots.insert(root);
+        return Err(error);
+    }
+    holds::acknowledge(world, hold);
+    Ok(format!("{root} is back"))
+}
+
+async fn remove(world: &World, member: &Member, chance: &mut Chance) -> Reply<Hold> {
+    let hold = world.ledger.borrow_mut().release_any(chance);
+    let hold = hold.ok_or("there is nothing to remove")?;
+    let dag = &hold.dag;
+
+    let (route, request) = match &hold.owner {
         Owner::Version(reference) => {
             let request = json!({"kind": "dataset", "reference": reference});
             ("/api/v2/registry/rm", request)
@@ -183,7 +218,7 @@ pub async fn remove_any(world: &World, member: &Member, chance: &mut Chance) -> 
     };
     member.post(route, request).await?;
     note!("{} is removed", dag.root);
-    Ok(dag.root)
+    Ok(hold)
 }
 
 pub async fn pull_any(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {

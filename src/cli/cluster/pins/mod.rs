@@ -4,6 +4,7 @@ mod import;
 mod list;
 mod pin_set;
 mod remove;
+mod restore;
 
 use std::{path::PathBuf, time::Instant};
 
@@ -188,6 +189,17 @@ Examples:
   ipfs-kit cluster pin rm CID
   ipfs-kit cluster pin rm --owner pinning:guest --all"))]
     Rm(remove::RemoveArgs),
+    /// Bring back removed or forgotten pins, while members have their content
+    #[command(after_help = json_help::<restore::RestoreOutput>("\
+A removed pin comes back with its name, labels, owner, expiry and numbers of copies. Members keep
+its content for `storage.reclaim_after`, unless they need the space. Waits for the copies, and exits
+with 1 if any content is gone.
+
+Examples:
+  ipfs-kit cluster pin restore --list
+  ipfs-kit cluster pin restore CID
+  ipfs-kit cluster pin restore --forgotten   after `cluster restore` from an older backup"))]
+    Restore(restore::RestoreArgs),
     /// List the cluster's pins
     #[command(after_help = json_help::<Listing<ClusterPin>>("Examples:
   ipfs-kit cluster pin ls
@@ -198,8 +210,9 @@ Examples:
     Ls(list::ListArgs),
     /// Import pins from a list of CIDs, or from another cluster's export
     #[command(after_help = json_help::<import::ImportOutput>("\
-Accepts the output of `ipfs-cluster-service state export` (with names, metadata, expiry and
-replication factors), the output of `cluster pin ls --format json`, or one CID per line.
+Accepts the output of `ipfs-cluster-ctl --enc=json pin ls` or `ipfs-cluster-service state export`
+(with names, metadata, expiry and replication factors), the output of `cluster pin ls --format json`,
+or one CID per line.
 Members fetch the content, so keep the old peers running and connected.
 
 Examples:
@@ -479,6 +492,7 @@ pub async fn pin(
             show_added(client, context, added, wait.then_some(started)).await
         }
         ClusterPinCommand::Rm(args) => remove::run(args, client, context).await,
+        ClusterPinCommand::Restore(args) => restore::run(args, client, context).await,
         ClusterPinCommand::Ls(args) => list::run(args, client, context).await,
         ClusterPinCommand::Import { file } => import::run(file, client, context).await,
         ClusterPinCommand::Status { cid } => {

@@ -66,9 +66,11 @@ pub async fn run(
         let _: ClusterPinsReply = client
             .post_json(ROUTE, &json!({"cids": [], "owner": owner, "all": true}))
             .await?;
-        return context.show(&RemoveOutput { removed }, || {
+        context.show(&RemoveOutput { removed }, || {
             "the owner has no pins now".into()
-        });
+        })?;
+        note_undo(owner.as_deref(), &[], context);
+        return Ok(());
     }
 
     for argument in arguments {
@@ -151,6 +153,7 @@ pub async fn run(
                 .join("\n")
         };
         context.show(&output, lines)?;
+        note_undo(owner.as_deref(), &output.removed, context);
     }
     for effect in effects {
         effect.report(client, context).await;
@@ -167,6 +170,22 @@ pub async fn run(
     } else {
         Err(Failure::new(problems.join("\n")))
     }
+}
+
+/// Says how to bring back the removed pins. The cluster does not remember those of jobs and tokens.
+fn note_undo(owner: Option<&str>, removed: &[String], context: &Context) {
+    let owner = Owner::parse(owner.unwrap_or_default());
+    if !matches!(owner, Owner::User | Owner::Named(_) | Owner::Followed) {
+        return;
+    }
+
+    context.note(&match removed {
+        [pin] => format!(
+            "`ipfs-kit cluster pin restore {}` undoes this while the content lasts",
+            printable(pin)
+        ),
+        _ => "`ipfs-kit cluster pin restore` undoes this while the content lasts".into(),
+    });
 }
 
 /// Removes the pin that follows an `/ipns/` path. Returns false if there is none.

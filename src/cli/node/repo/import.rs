@@ -136,6 +136,7 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     }
     let mut is_incomplete = !skipped.is_empty();
 
+    let is_from_kubo = matches!(&from, ImportFrom::KuboFolder(_));
     let has_state = matches!(&from, ImportFrom::Export(dir) if dir.join(STATE_FILE).exists());
     let request = ImportRequest {
         from,
@@ -179,6 +180,13 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         warnings.push(
             "the daemon is too old to import metadata, datasets, models, pin requests and names; \
              upgrade it, and import again"
+                .into(),
+        );
+    }
+    if is_from_kubo && (args.with_identity || !keys.is_empty()) {
+        warnings.push(
+            "Kubo's IPNS records are not imported; run `ipfs-kit name publish` for each name, or \
+             it expires"
                 .into(),
         );
     }
@@ -290,7 +298,7 @@ fn identity(from: &ImportFrom) -> Result<Keypair, Failure> {
                  instead, such as `--from-kubo ~/.ipfs`",
             ));
         }
-        ImportFrom::KuboFolder(dir) => KuboKeys::open(dir).and_then(|keys| keys.identity()),
+        ImportFrom::KuboFolder(dir) => KuboKeys::open_stopped(dir).and_then(|keys| keys.identity()),
         ImportFrom::Export(dir) => {
             let key = ExportFolder::open(dir).and_then(|export| export.identity());
             let missing =
@@ -332,7 +340,7 @@ fn import_keys(
         // The import reports the keys that it skips.
         ImportFrom::KuboApi(_) => return Ok(Vec::new()),
         ImportFrom::KuboFolder(dir) => {
-            let (keys, bad) = KuboKeys::open(dir)
+            let (keys, bad) = KuboKeys::open_stopped(dir)
                 .and_then(|keys| keys.named())
                 .map_err(ClientError::from)?;
             skipped.extend(bad);

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use super::{FOLLOWED, REQUESTS, USER};
+use super::{Entry, FOLLOWED, REQUESTS, USER};
 use crate::base::{Cid, cid};
 
+const BACKUP: &str = "backup:";
 const JOBS: &str = "job:";
 /// The length of a job's id, in base32 characters.
 const JOB_ID_LENGTH: usize = 16;
@@ -62,6 +63,11 @@ impl Owner {
         }
     }
 
+    /// The owner of the holds of the backup with the random number `run`.
+    pub(crate) fn of_backup(run: u64) -> Owner {
+        Owner::Named(format!("{BACKUP}{run:016x}"))
+    }
+
     pub fn is_job(&self) -> bool {
         matches!(self, Owner::Job(_) | Owner::Checkpoint { .. })
     }
@@ -96,6 +102,25 @@ impl Owner {
             }),
             _ => rest.is_empty().then(|| Owner::Job(id.into())),
         }
+    }
+}
+
+impl Entry {
+    /// Whether this is the lease of a running push or upload.
+    pub(crate) fn is_upload(&self) -> bool {
+        let root = self.id.owner.strip_prefix("upload:");
+        let is_streamed = root.is_some_and(|root| cid::parse(root).is_ok());
+        let is_pushed = matches!(Owner::parse(&self.id.owner), Owner::Versions(_));
+        self.expires_ms.is_some() && (is_streamed || is_pushed)
+    }
+
+    /// Whether this is the hold of a running backup. Users may choose owners such as
+    /// `backup:nightly`, which do not count.
+    pub(crate) fn is_of_backup(&self) -> bool {
+        let digits = self.id.owner.strip_prefix(BACKUP);
+        let run = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        let is_of_run = run.is_some_and(|run| Owner::of_backup(run).to_string() == self.id.owner);
+        self.expires_ms.is_some() && is_of_run
     }
 }
 

@@ -103,11 +103,21 @@ impl EntryContext<'_, '_> {
             }
         }
 
+        let removed = self.pins_removed_by(change)?;
         let mut writer = Writer::new(self.view, self.meta.time_ms);
         if let Err((kind, message)) = writer.apply(change)? {
             return Ok(Reply::refused(kind, message));
         }
         roots.append(&mut writer.released);
+
+        for entry in removed {
+            self.remember_removed(entry)?;
+        }
+        if let Change::Put { entries, .. } = change {
+            for entry in entries {
+                self.forget_removed(&entry.id)?;
+            }
+        }
 
         let settings = Catalog(self.view).default_copies()?;
         for root in &roots {

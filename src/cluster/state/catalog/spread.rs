@@ -115,6 +115,10 @@ impl Catalog<'_> {
         Ok(pins)
     }
 
+    pub fn spread_roots(self) -> Result<Vec<Cid>, StateError> {
+        self.roots_under(SPREADS, usize::MAX)
+    }
+
     /// The spread roots of which members may still have whole copies.
     pub fn kept_whole(self) -> Result<Vec<Cid>, StateError> {
         self.roots_under(KEPT_WHOLE, usize::MAX)

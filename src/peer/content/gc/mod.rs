@@ -82,15 +82,17 @@ impl Content {
     /// collection fails and removes nothing.
     ///
     /// A member of a cluster also keeps the blocks of pins that have no complete copy yet. If it
-    /// cannot find out which those are, it keeps the cluster's content and fails.
+    /// cannot find out which those are, it keeps the cluster's content and fails. A master or a
+    /// worker keeps the copies that the masters forgot.
     pub fn collect(
         &self,
     ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
-        self.run_collection(false)
+        let needs = self.cluster_needs.get();
+        self.run_collection(needs.is_some_and(|needs| needs.is_member() && needs.is_traced()))
     }
 
-    /// As [`Content::collect`], for a collection that no operator has asked for. A member keeps the
-    /// copies that the masters forgot.
+    /// As [`Content::collect`], for a collection that no operator has asked for. A leecher too
+    /// keeps what the masters forgot.
     #[doc(hidden)]
     pub fn collect_unattended(&self) -> BoxStream<'static, Result<Cid, ContentError>> {
         let has_left = matches!(self.repo.pins().history(), Ok(None));

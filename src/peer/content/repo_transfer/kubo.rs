@@ -258,6 +258,13 @@ impl KuboKeys {
         Ok(KuboKeys { dir: dir.into() })
     }
 
+    /// As [`KuboKeys::open`], but refuses a repo on which Kubo runs, as its import would.
+    #[doc(hidden)]
+    pub fn open_stopped(dir: &Path) -> Result<KuboKeys, ContentError> {
+        lock(dir)?;
+        KuboKeys::open(dir)
+    }
+
     /// The keys sorted by name, and skipped files: invalid keys, and names that are not allowed
     /// here.
     pub fn named(&self) -> Result<(Vec<NamedKey>, Vec<Skipped>), ContentError> {

@@ -253,6 +253,20 @@ impl Client {
         self.send(ApiRequest::get(path)).await
     }
 
+    /// Calls a POST route of `/api/v1` that takes parameters and no body.
+    #[doc(hidden)]
+    pub async fn post_query<T: DeserializeOwned>(
+        &self,
+        path: &'static str,
+        query: &[(&'static str, &str)],
+    ) -> Result<T, ClientError> {
+        let mut request = ApiRequest::post(path);
+        for (name, value) in query {
+            request = request.with(name, *value);
+        }
+        self.send(request).await?.json().await
+    }
+
     /// Calls a POST route of `/api/v1` with a JSON body; the reply is one JSON value.
     pub async fn post_json<T: DeserializeOwned>(
         &self,

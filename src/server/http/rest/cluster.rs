@@ -122,7 +122,7 @@ pub struct AlertReply {
     /// `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
     /// `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
     /// `name-duplicated`, `members-stranded`, `privacy-gap`, `deletions-paused`, `clock-jumped`,
-    /// `pins-in-one-zone` or `no-leader`
+    /// `pins-in-one-zone`, `pins-forgotten` or `no-leader`
     pub name: String,
     /// Peer ID of the affected member; null if the alert concerns the whole cluster
     pub peer: Option<String>,

@@ -5,16 +5,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    http::{HttpError, Route, Scope},
+    cluster::ClusterError,
+    http::{HttpError, Route, Scope, params::Params},
     node::Node,
 };
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterGcReply {
     /// The masters and workers that have collected garbage
     pub members: Vec<CollectedMember>,
     /// The members on which garbage collection failed
     pub failed: Vec<UncollectedMember>,
+    /// Peer IDs of the members that have kept copies that the masters forgot
+    #[serde(default)]
+    pub keep_forgotten: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -44,16 +48,37 @@ pub(super) fn row() -> Route {
         "Collect garbage on all masters and workers",
         collect,
     )
+    .flag(
+        "forgotten",
+        "Also delete the copies of pins that the masters forgot",
+    )
     .note("On masters only. The status is 200 even if `failed` lists members.")
 }
 
-async fn collect(State(node): State<Node>) -> Result<axum::Json<ClusterGcReply>, HttpError> {
-    let mut reply = ClusterGcReply {
-        members: Vec::new(),
-        failed: Vec::new(),
-    };
+async fn collect(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<axum::Json<ClusterGcReply>, HttpError> {
+    let cluster = &node.online()?.cluster;
+    let deletes_forgotten = params.flag("forgotten")? == Some(true);
+    let mut reply = ClusterGcReply::default();
 
-    for (peer, result) in node.online()?.cluster.collect_garbage().await? {
+    for (peer, roots) in Box::pin(cluster.forgotten_copies()).await? {
+        let keeps_some = match roots {
+            Ok(roots) if deletes_forgotten => {
+                cluster.release_forgotten(peer, &roots).await.is_err()
+            }
+            Ok(roots) => !roots.is_empty(),
+            // An earlier release deletes them in every collection.
+            Err(ClusterError::Outdated { .. }) => false,
+            Err(_) => deletes_forgotten,
+        };
+        if keeps_some {
+            reply.keep_forgotten.push(peer.to_string());
+        }
+    }
+
+    for (peer, result) in cluster.collect_garbage().await? {
         let peer = peer.to_string();
         match result {
             Ok(collected) => reply.members.push(CollectedMember {

@@ -26,6 +26,7 @@ pub mod operations;
 pub mod peers;
 pub mod pin_catalog;
 pub mod pin_parts;
+pub mod pin_undo;
 pub mod plugins;
 mod privacy;
 pub mod process;

@@ -9,7 +9,9 @@ use crate::{
     content::EntryKind,
     http::{HttpError, Route, Scope, params::Params},
     node::Node,
-    registry::{Collection, Diff, Draft, List, Log, Reference, Version},
+    registry::{
+        Collection, Diff, Draft, List, Log, Reference, RemovedList, RestoredVersions, Version,
+    },
 };
 
 pub(super) fn rows() -> Vec<Route> {
@@ -62,6 +64,19 @@ pub(super) fn rows() -> Vec<Route> {
             "Remove versions and release their files",
             remove,
         ),
+        of_kind(Route::get(
+            "/api/v1/registry/removed",
+            Scope::Read,
+            "List the removed versions",
+            removed,
+        )),
+        Route::post(
+            "/api/v1/registry/restore",
+            Scope::Write,
+            "Bring back removed versions",
+            restore,
+        )
+        .note("Waits for their copies. If only some come back, `failures` lists the others."),
         of_kind(Route::get(
             "/api/v1/registry/diff",
             Scope::Read,
@@ -119,6 +134,15 @@ pub struct RegistryRemoval {
 pub struct RegistryRemoved {
     /// The versions as they were, the newest first
     pub removed: Vec<Version>,
+}
+
+/// Removed versions to bring back.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RegistryRestore {
+    pub kind: Collection,
+    /// `NAME@VERSION`, or the name alone for the versions that were removed last
+    pub reference: String,
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
@@ -198,4 +222,17 @@ async fn remove(
         .remove(request.kind, &reference, request.all, request.force)
         .await?;
     Ok(axum::Json(RegistryRemoved { removed }))
+}
+
+async fn removed(State(node): State<Node>, params: Params) -> Reply<RemovedList> {
+    Ok(axum::Json(node.registry().removed(kind(&params)?).await?))
+}
+
+async fn restore(
+    State(node): State<Node>,
+    Json(request): Json<RegistryRestore>,
+) -> Reply<RestoredVersions> {
+    let reference = Reference::parse_in(request.kind, &request.reference)?;
+    let restoring = node.registry().bring_back(request.kind, &reference);
+    Ok(axum::Json(Box::pin(restoring).await?))
 }

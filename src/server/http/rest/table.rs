@@ -29,6 +29,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Cluster", super::backup::rows),
     ("Members", members),
     ("Cluster pins", super::cluster_pins::rows),
+    ("Cluster pins", super::pin_undo::rows),
     ("Cluster pins", super::usage::rows),
     ("Pinning Service API", crate::http::pinning::rows),
     ("Cluster settings", cluster_settings),

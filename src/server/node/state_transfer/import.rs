@@ -222,6 +222,14 @@ impl Importer {
                 imported.without_files, imported.versions
             ));
         }
+        if let Some(example) = imported.removed.first() {
+            self.state.warnings.push(format!(
+                "versions that were removed here since the export stay removed ({}); bring each \
+                 back as with `ipfs-kit {}`",
+                imported.removed.len(),
+                example.replacen(':', " restore ", 1)
+            ));
+        }
         if let Some(error) = imported.unsent {
             self.state.warnings.push(format!(
                 "the cluster does not hold the imported versions yet, so keep the imported pins \
