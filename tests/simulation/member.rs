@@ -10,14 +10,14 @@ use std::{
 };
 
 use futures::FutureExt;
-use ipfs_kit_common::base::{Cid, PeerId, Role};
+use ipfs_kit_common::base::{Cid, Codec, PeerId, Role};
 use ipfs_kit_network::net::Connectivity;
 use ipfs_kit_server::{
     http::{Client, ClientError},
     node::Node,
 };
 use ipfs_kit_services::config::{Config, Join, PinOptions};
-use ipfs_kit_store::store::Blocks;
+use ipfs_kit_store::store::{Blocks, pins::BlockClass};
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -204,6 +204,44 @@ impl Member {
                 return all;
             }
         }
+    }
+
+    /// What a running member records about a block: its holds, and its rows in the lists of roots.
+    pub async fn records_of(&self, block: Cid) -> String {
+        let reading = self.run(|daemon| async move {
+            let pins = daemon.node.repo().pins();
+            let content = daemon.node.content();
+            let mut found = Vec::new();
+
+            let v0 = Cid::new_v0(*block.hash()).ok();
+            let v1 = Cid::new_v1(Codec::DagPb.code(), *block.hash());
+            for cid in v0.into_iter().chain([v1, block]) {
+                for class in [BlockClass::Held, BlockClass::User, BlockClass::Spare] {
+                    if pins.is_saved(class, &cid).unwrap() {
+                        found.push(format!("{cid} is listed as {class:?}"));
+                    }
+                }
+            }
+
+            let on = content.holds_on(v1).await;
+            let above = content.holds_above(v1).await;
+            format!("{found:?}, holds on it {on:?}, holds above it {above:?}")
+        });
+        reading.await.unwrap()
+    }
+
+    /// The stored blocks that link to `block`.
+    pub async fn parents_of(&self, block: Cid) -> Vec<Cid> {
+        let blocks = self.blocks.borrow().clone().unwrap();
+        let mut parents = Vec::new();
+        for (cid, _) in self.stored_blocks().await {
+            let branch = Cid::new_v1(Codec::DagPb.code(), *cid.hash());
+            let links = blocks.links(&branch).await.unwrap().unwrap_or_default();
+            if links.iter().any(|link| link.hash() == block.hash()) {
+                parents.push(cid);
+            }
+        }
+        parents
     }
 
     /// Runs a user's command on this machine, through the routes of the API.

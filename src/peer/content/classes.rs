@@ -65,11 +65,11 @@ impl Content {
     /// Otherwise every former version of a directory would keep the cluster's files that were
     /// copied into it.
     pub(super) async fn list_directories(&self, blocks: &[Cid]) -> Result<(), ContentError> {
-        if !self.is_member() {
+        if !self.is_member() || blocks.is_empty() {
             return Ok(());
         }
 
         let alone: Vec<Cid> = blocks.iter().map(block_alone).collect();
-        self.without_syncs().list_added(&alone).await
+        self.list_added(&alone).await
     }
 }

@@ -1,6 +1,6 @@
 //! What must be true after the faults: copies, health and space come back, and all work ends.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use ipfs_kit_common::base::{Cid, Role};
 use serde_json::json;
@@ -23,6 +23,8 @@ const GRACE_TIME: u64 = 100 * 60;
 const LONG_RUN: Duration = Duration::from_secs(60 * 60);
 /// How much of a disk must be free for a write, beside its user's own content.
 const USABLE_PERCENT: u64 = 70;
+/// Of how many leftover blocks a failure tells what keeps them.
+const EXPLAINED_BLOCKS: usize = 10;
 
 pub async fn check(world: &World, chance: &mut Chance) {
     // Fast links shorten the run.
@@ -225,11 +227,9 @@ async fn check_space(world: &World, chance: &mut Chance) {
         for member in &world.members {
             let (_, former) = stored_blocks(world, member).await;
             if !former.is_empty() {
-                violation!(
-                    "after the grace time, {} keeps {}",
-                    member.name(),
-                    former.join(", ")
-                );
+                explain(member, &former).await;
+                let name = member.name();
+                violation!("after the grace time, {name} keeps {} blocks", former.len());
             }
         }
     }
@@ -256,8 +256,24 @@ async fn check_space(world: &World, chance: &mut Chance) {
     }
 }
 
+/// Notes what may keep these blocks on the member, and the blocks above them.
+async fn explain(member: &Member, blocks: &[Cid]) {
+    let mut pending: Vec<Cid> = blocks.iter().copied().take(EXPLAINED_BLOCKS).collect();
+    let mut seen = BTreeSet::new();
+
+    while let Some(block) = pending.pop() {
+        if seen.insert(block.to_string()) {
+            let records = member.records_of(block).await;
+            let parents = member.parents_of(block).await;
+            let names: Vec<String> = parents.iter().map(Cid::to_string).collect();
+            note!("{block}: {records}, below {names:?}");
+            pending.extend(parents);
+        }
+    }
+}
+
 /// The bytes on a member that the cluster was never given, and the CIDs of the other blocks.
-async fn stored_blocks(world: &World, member: &Member) -> (u64, Vec<String>) {
+async fn stored_blocks(world: &World, member: &Member) -> (u64, Vec<Cid>) {
     let blocks = member.stored_blocks().await;
     let ledger = world.ledger.borrow();
 
@@ -270,6 +286,6 @@ async fn stored_blocks(world: &World, member: &Member) -> (u64, Vec<String>) {
         .partition(|(cid, _)| is_former(holds::key_of(cid)));
 
     let other_bytes = other.iter().map(|(_, bytes)| bytes).sum();
-    let former = former.iter().map(|(cid, _)| cid.to_string()).collect();
+    let former = former.iter().map(|(cid, _)| *cid).collect();
     (other_bytes, former)
 }

@@ -158,3 +158,23 @@ fn a_read_just_before_a_crash_gives_way() {
         assert_gives_way(world, worker, &folder, &mut chance).await;
     });
 }
+
+#[test]
+fn a_copy_into_the_files_tree_just_before_a_crash_gives_way() {
+    scenario(plan(), async |world| {
+        let worker = world.member("worker1");
+        let mut chance = Chance::new(1);
+
+        let folder = leechers_folder(world, &mut chance).await;
+        let source = format!("/ipfs/{}", folder.dag.root);
+        let query = [("arg", &source[..]), ("arg", "/copy")];
+        worker.kubo("/api/v0/files/cp", &query).await.unwrap();
+        worker.kill();
+        worker.start().await;
+        assert!(count_stored(worker, &folder) > 0);
+
+        let query = [("arg", "/copy"), ("recursive", "true")];
+        worker.kubo("/api/v0/files/rm", &query).await.unwrap();
+        assert_gives_way(world, worker, &folder, &mut chance).await;
+    });
+}

@@ -264,13 +264,21 @@ impl Mfs {
         let blocks = self.content.repo.blocks();
         let new_blocks = tree.blocks();
         let directories: Vec<Cid> = new_blocks.iter().map(|new| *new.block.cid()).collect();
+        if flush {
+            // Before they are stored, so that no crash leaves them unlisted.
+            self.content.list_directories(&directories).await?;
+        }
+
         // Both ignore the storage limit.
         if only_removes {
             blocks.put_replacements(new_blocks).await?;
         } else {
             blocks.put_needed(new_blocks).await?;
         }
-        self.content.list_directories(&directories).await?;
+
+        // A collection may have pruned the rows while they had no blocks.
+        let without_syncs = self.content.without_syncs();
+        without_syncs.list_directories(&directories).await?;
 
         let state = self.state().clone();
         {
