@@ -39,7 +39,7 @@ export interface components {
        *     `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
        *     `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
        *     `name-duplicated`, `members-stranded`, `privacy-gap`, `deletions-paused`, `clock-jumped`,
-       *     `pins-in-one-zone` or `no-leader`
+       *     `pins-in-one-zone`, `pins-forgotten` or `no-leader`
        */
       name: string
       /** Peer ID of the affected member; null if the alert concerns the whole cluster */
@@ -380,6 +380,11 @@ export interface components {
     ClusterGcReply: {
       /** The members on which garbage collection failed */
       failed: components['schemas']['UncollectedMember'][]
+      /**
+       * Peer IDs of the members that have kept copies that the masters forgot
+       * @default []
+       */
+      keep_forgotten: string[]
       /** The masters and workers that have collected garbage */
       members: components['schemas']['CollectedMember'][]
     }
@@ -1955,6 +1960,14 @@ export interface components {
         [key: string]: components['schemas']['PinType']
       }
     }
+    PinRestoreReply: {
+      /** What was not restored, and why */
+      failures: string[]
+      /** CIDs that are pinned again, and have a complete copy */
+      restored: string[]
+      /** Warnings to show to the user, such as missing copies */
+      warnings: string[]
+    }
     /** Where the copies of pins are. */
     PinStatusPage: {
       /** The cursor of the next page; null on the last */
@@ -2259,6 +2272,33 @@ export interface components {
       /** The versions as they were, the newest first */
       removed: components['schemas']['RegistryVersion'][]
     }
+    RegistryRemovedList: {
+      /** The removed versions, the last removed first; their files may be gone */
+      removed: components['schemas']['RegistryRemovedVersion'][]
+      /** Warnings to show to the user */
+      warnings: string[]
+    }
+    /** A removed version of a dataset or a model. */
+    RegistryRemovedVersion: {
+      /** Aliases that were removed with it */
+      aliases: string[]
+      /** CID of the version's files */
+      cid: string
+      /** Name of the dataset or model */
+      name: string
+      /** Time of the removal, in milliseconds since 1970 */
+      removed_ms: number
+      /** Size of the version's blocks in bytes */
+      size: number | null
+      /** Version number */
+      version: number
+    }
+    RegistryRestored: {
+      /** The versions that are not, and why */
+      failures: string[]
+      /** The versions that are back */
+      restored: components['schemas']['RegistryVersion'][]
+    }
     RegistrySource: {
       /** The id of the source version, or another CID */
       cid: string
@@ -2442,6 +2482,38 @@ export interface components {
       done: string
       /** Name of the backend */
       name: string
+    }
+    /** The pin of a user or of an owner. */
+    RestorablePin: {
+      /** CID that is pinned */
+      cid: string
+      /** Creation time, in milliseconds since 1970 */
+      created_ms: number | null
+      /** Expiry time, in milliseconds since 1970 */
+      expires_ms: number | null
+      /** The `/ipns/` path that the pin follows */
+      follows: string | null
+      /** The pin's labels */
+      labels: {
+        [key: string]: string
+      }
+      /** The pin's name */
+      name: string | null
+      /** The job, token or other owner of the pin; null for a user's pin */
+      owner: string | null
+      /** Time of the removal, in milliseconds since 1970; null for a forgotten pin */
+      removed_ms: number | null
+      /**
+       * The root before an update: it stays until this one is copied, and is pinned again if this
+       *     pin is removed first
+       */
+      replaces: string | null
+    }
+    RestorablePins: {
+      /** Why the list may be incomplete */
+      failures: string[]
+      /** The pins, the last removed first */
+      pins: components['schemas']['RestorablePin'][]
     }
     /** The reply to a step of a restore. */
     RestoreReply: {
@@ -5989,7 +6061,12 @@ export interface components {
       }
       /** Collect garbage on all masters and workers */
       'POST /api/v2/cluster/gc': {
-        request: unknown
+        request: {
+          query?: {
+            /** Also delete the copies of pins that the masters forgot */
+            forgotten?: boolean
+          }
+        }
         json: components['schemas']['ClusterGcReply']
       }
       /** Create a cluster with this node as its master */
@@ -6136,6 +6213,34 @@ export interface components {
       'POST /api/v2/cluster/pins/recover': {
         request: unknown
         json: components['schemas']['ClusterPinsReply']
+      }
+      /** List the pins that were removed in the last 7 days */
+      'GET /api/v2/cluster/pins/restorable': {
+        request: {
+          query?: {
+            /** List the pins that the masters forgot instead; on masters only */
+            forgotten?: boolean
+          }
+        }
+        json: components['schemas']['RestorablePins']
+      }
+      /** Bring back removed or forgotten pins */
+      'POST /api/v2/cluster/pins/restore': {
+        request: {
+          body: {
+            /**
+             * Restore all pins that the masters forgot instead; on masters only
+             * @default false
+             */
+            forgotten?: boolean
+            /**
+             * CIDs, names or followed paths of removed pins
+             * @default []
+             */
+            pins?: string[]
+          }
+        }
+        json: components['schemas']['PinRestoreReply']
       }
       /** Remove pins from the cluster */
       'POST /api/v2/cluster/pins/rm': {
@@ -7285,6 +7390,35 @@ export interface components {
           }
         }
         json: components['schemas']['RegistryVersion']
+      }
+      /** List the removed versions */
+      'GET /api/v2/registry/removed': {
+        request: {
+          query: {
+            /**
+             * Datasets or models
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+          }
+        }
+        json: components['schemas']['RegistryRemovedList']
+      }
+      /** Bring back removed versions */
+      'POST /api/v2/registry/restore': {
+        request: {
+          /** Removed versions to bring back. */
+          body: {
+            /**
+             * Datasets and models, which have separate names.
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** `NAME@VERSION`, or the name alone for the versions that were removed last */
+            reference: string
+          }
+        }
+        json: components['schemas']['RegistryRestored']
       }
       /** Remove versions and release their files */
       'POST /api/v2/registry/rm': {
