@@ -26,6 +26,8 @@ const ELSEWHERE: &[&str] = &[
     "routing get",
     "routing put",
     "routing provide",
+    "dataset restore pets",
+    "model restore",
     "tier add",
     "tier archive",
     "tier check",

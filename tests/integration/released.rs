@@ -5,6 +5,7 @@
 //! written by that release; `COMMIT.json` has its output for them. Masters of two builds in one
 //! cluster need the old binary, which `tests/rigs/released.sh` builds.
 
+mod backups;
 mod upgrade;
 
 use std::{

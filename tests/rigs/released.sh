@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs masters of a release and of today in one cluster: joins both ways, leaders of both builds, a rolling upgrade.
+# Restores the backups of that release.
 # Builds that release from this repository's history into target/released/COMMIT, with the dependencies that the tests have compiled,
 # and runs the mixed cluster of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
 # binary instead. The repos and buckets of a release with tiers are tried by tier_losses.py.
@@ -53,7 +54,7 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
 fi
 [ "${2:-}" != build ] || exit 0
 export IPFS_KIT_RELEASED
-tests=(a_cluster_of_two_builds)
+tests=(a_cluster_of_two_builds backups_of_a_released_build)
 [ "$RELEASE" != $FIRST ] || tests+=(a_cluster_with_the_first_release)
 # These try the migrations from the release that had jobs and models, but could not remove them.
 if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1 && ! "$IPFS_KIT_RELEASED" model rm --help >/dev/null 2>&1; then

@@ -1,0 +1,115 @@
+//! What a release has saved by `cluster backup` and `repo export` comes back in today's build.
+
+use std::{fs, process::Output};
+
+use serde_json::{Value, json};
+
+use super::{Mixed, eventually_includes};
+use crate::common::{binary_path, program, text_at};
+
+/// The command line of one build, on a repo in the test's folder.
+struct Shell<'a> {
+    mixed: &'a Mixed,
+    program: &'a str,
+    repo: &'a str,
+}
+
+impl Shell<'_> {
+    fn run(&self, line: &str) -> Output {
+        program(self.program)
+            .current_dir(self.mixed.dir.path())
+            .args(["--repo", self.repo, "--format", "json"])
+            .args(line.split(' '))
+            .output()
+            .unwrap()
+    }
+
+    fn has(&self, command: &str) -> bool {
+        self.run(&format!("{command} --help")).status.success()
+    }
+
+    fn ok(&self, line: &str) -> Vec<u8> {
+        let output = self.run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        output.stdout
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_slice(&self.ok(line)).unwrap()
+    }
+
+    /// Adds a file that contains its own name.
+    fn add(&self, name: &str, is_pinned: bool) -> String {
+        fs::write(self.mixed.dir.path().join(name), name).unwrap();
+        text_at(&self.json(&format!("add --pin={is_pinned} {name}")), "cid")
+    }
+}
+
+#[test]
+fn backups_of_a_released_build_restore() {
+    let Some(mixed) = Mixed::new() else {
+        return;
+    };
+    let old = Shell {
+        mixed: &mixed,
+        program: &mixed.released,
+        repo: "old",
+    };
+    let has_backup = old.has("cluster backup");
+    let has_datasets = old.has("dataset");
+
+    let daemon = mixed.start(old.repo, true, None);
+    let mut files = vec![("own", old.add("own", true))];
+    let mut pins = Vec::new();
+    if has_backup {
+        old.ok("cluster init");
+        let cid = old.add("of-the-cluster", false);
+        old.ok(&format!("cluster pin add {cid} --wait"));
+        pins.push(cid.clone());
+        files.push(("of-the-cluster", cid));
+    }
+
+    let mut versions = Vec::new();
+    if has_datasets {
+        for name in ["first", "second"] {
+            let cid = old.add(name, false);
+            let pushed = old.json(&format!("dataset push weather {cid} --alias {name}"));
+            let version =
+                json!({"version": pushed["version"], "id": pushed["id"], "aliases": [name]});
+            versions.insert(0, version);
+            files.push((name, cid));
+        }
+    }
+
+    if has_backup {
+        old.ok("cluster backup monday.cluster");
+    }
+    old.ok("repo export monday.export");
+    fs::remove_dir_all(daemon.kill()).unwrap();
+
+    let new = Shell {
+        mixed: &mixed,
+        program: &binary_path(),
+        repo: "new",
+    };
+    if has_backup {
+        new.ok("cluster restore monday.cluster");
+    }
+    let _daemon = mixed.start(new.repo, false, None);
+    new.ok("repo import monday.export");
+
+    let shows = |line: &str, expected: Value| {
+        eventually_includes(line, &expected, || new.run(line));
+    };
+    for cid in &pins {
+        shows(&format!("cluster pin status {cid}"), json!({"complete": 1}));
+    }
+    if has_datasets {
+        shows("dataset log weather", json!({"versions": versions}));
+    }
+
+    new.ok("repo gc");
+    for (content, cid) in &files {
+        assert_eq!(new.ok(&format!("--offline cat {cid}")), content.as_bytes());
+    }
+}
