@@ -125,10 +125,10 @@ pub async fn restore(
 impl Run<'_> {
     async fn restore(&self, backup: &Backup, contents: Contents, is_whole: bool) -> Result<()> {
         let cluster = self.client.cluster_status().await?.cluster;
-        let is_foreign = cluster != backup.manifest.cluster;
 
         let saved = contents.configuration;
         let begun = self.call(RestoreCall::Begin { saved, is_whole }).await?;
+        let is_foreign = !begun.is_same_cluster;
         self.record(|restored| {
             restored.backup = backup.id.clone();
             restored.cluster = cluster;

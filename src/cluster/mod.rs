@@ -57,7 +57,7 @@ use local::{
     member_values::MemberValues,
     metrics::ClusterMetrics,
 };
-use membership::{discovery, join, manage, readmission};
+use membership::{discovery, join, manage, readmission, rekey};
 use service::Services;
 use tasks::publisher::Publication;
 
@@ -117,6 +117,8 @@ struct Inner {
     absence: Mutex<Option<String>>,
     /// Whether this node is configured to create its cluster.
     founds_itself: AtomicBool,
+    /// The static settings of the membership, with the file of secrets.
+    founding: Mutex<Option<FoundingOptions>>,
     /// Whether this node has left a cluster since its start, so that its settings must not make it
     /// join.
     has_left: AtomicBool,
@@ -196,6 +198,7 @@ impl Cluster {
                 services: Mutex::default(),
                 absence: Mutex::default(),
                 founds_itself: AtomicBool::new(false),
+                founding: Mutex::default(),
                 has_left: AtomicBool::new(false),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
@@ -232,12 +235,22 @@ impl Cluster {
         let member = services.clone();
         let cluster = Arc::downgrade(&self.inner);
         self.inner.parts.tasks.spawn("membership end", async move {
-            tokio::select! {
-                () = member.link.removed.cancelled() => {}
-                () = member.link.switching.cancelled() => member.link.leave_to_switch().await,
-            }
-            if let Some(inner) = cluster.upgrade() {
-                Cluster { inner }.on_membership_ended(member).await;
+            let credentials = tokio::select! {
+                biased;
+                () = member.link.removed.cancelled() => None,
+                () = member.link.switching.cancelled() => {
+                    member.link.leave_to_switch().await;
+                    None
+                }
+                credentials = rekey::until_replaced(&member.link) => Some(credentials),
+            };
+
+            let Some(cluster) = cluster.upgrade().map(|inner| Cluster { inner }) else {
+                return;
+            };
+            match credentials {
+                Some(credentials) => cluster.restart_with(member, credentials).await,
+                None => cluster.on_membership_ended(member).await,
             }
         });
 
@@ -359,14 +372,17 @@ impl Cluster {
             .send_replace(MemberValues::default());
     }
 
-    /// Stops the membership's services.
+    /// Gives up a master's vote and log, and stops the membership's services.
     async fn close(&self, link: &Link) {
         if let (Some(side), Some(node)) = (&link.master, link.node) {
             manage::give_up_vote(side, node).await;
             side.raft.shutdown().await;
             self.mark_log_ended();
         }
+        self.stop_services(link);
+    }
 
+    fn stop_services(&self, link: &Link) {
         link.tasks.stop();
         link.net.filter().set_peers(Default::default());
         *self.inner.services.lock() = None;
@@ -503,6 +519,7 @@ impl Cluster {
         let mut file = MemberFile::new(joined.admission.certificate, joined.admission.masters);
         file.is_new = file.node.is_some();
         file.timing = joined.admission.timing;
+        file.former = joined.admission.former;
         member_file::save(repo.dir(), &file)?;
 
         self.begin_detached(file, guard).await?;

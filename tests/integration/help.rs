@@ -44,6 +44,7 @@ const ELSEWHERE: &[&str] = &[
     "cluster leave",
     "cluster backups",
     "cluster recover",
+    "cluster rekey",
     "cluster restore",
     "cluster pin rm",
     "cluster pin restore",

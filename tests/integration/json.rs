@@ -744,6 +744,11 @@ fn members(printed: &mut Printed) {
             .cloned()
     });
     printed.run(&["--api-url", &masters[0].api], "cluster alerts", &[]);
+    printed.run(
+        &["--api-url", &masters[0].api],
+        "cluster rekey",
+        &["--confirm"],
+    );
 }
 
 fn backups_with_content(printed: &mut Printed, master: &Daemon, at: &dyn Fn(&str) -> PathBuf) {

@@ -181,6 +181,6 @@ fn a_former_master_gets_a_warning_and_a_removed_one_loses_its_tokens() {
     let demoted = admit("demoted");
     let of_demotion = notes(&first, &format!("cluster set-role {} worker", demoted.peer));
     for warning in [of_removal, of_leaving, of_demotion] {
-        assert!(warning.contains("a master cannot be revoked"), "{warning}");
+        assert!(warning.contains("ipfs-kit cluster rekey"), "{warning}");
     }
 }

@@ -2344,6 +2344,19 @@ export interface components {
        */
       warnings: string[]
     }
+    /** The cluster after its key was replaced. */
+    RekeyReply: {
+      /** New ID of the cluster */
+      cluster: string
+      /** Peer IDs of the masters and workers that still trust the old key */
+      missing: string[]
+      /** Peer IDs of the leechers that are off, or are clients that have to join again */
+      missing_leechers: string[]
+      /** Peer IDs of the members that have taken the new key */
+      switched: string[]
+      /** What is left to do */
+      warnings: string[]
+    }
     /** A pin at a service. */
     RemotePin: {
       Cid: string
@@ -2521,6 +2534,8 @@ export interface components {
       failures: string[]
       /** ID of an upload, which continues at `/api/v1/uploads/blocks` */
       id: string
+      /** Whether the backup is of this cluster, under any of its keys */
+      is_same_cluster: boolean
       /** Number of metadata records in the page */
       records: number
       /** Names of the settings that were set */
@@ -6292,6 +6307,11 @@ export interface components {
           }
         }
         json: components['schemas']['ClusterPinsReply']
+      }
+      /** Replace the cluster's key */
+      'POST /api/v2/cluster/rekey': {
+        request: unknown
+        json: components['schemas']['RekeyReply']
       }
       /** Remove a member */
       'POST /api/v2/cluster/remove': {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use super::names::Names;
+use super::{names::Names, rekey};
 use crate::{
     base::Role,
     cli::{
@@ -13,6 +13,7 @@ use crate::{
     http::{
         Client,
         model::{ChangedMember, LeaderReply, LeaveReply},
+        rest::rekey::RekeyReply,
     },
 };
 
@@ -45,7 +46,8 @@ again if it is started with a valid secret or token. Several members are removed
 output each, until one fails.
 A lost member is removed even if it has the only copy of a pin: keep its repo while
 `cluster pin ls --state under-replicated` lists any pins.
-Removing a master revokes the join tokens that it created, but not its copy of the cluster's key.
+Removing a master revokes the join tokens that it created, but not its copy of the cluster's key:
+`cluster rekey` replaces that.
 `cluster peers` lists all members, including leechers.
 
 Examples:
@@ -81,6 +83,20 @@ Examples:
         #[arg(value_name = "MEMBER")]
         member: Option<String>,
     },
+    /// Replace the cluster's key, to shut out a removed master
+    #[command(after_help = json_help::<RekeyReply>("\
+Pins, versions and copies stay where they are, and running members switch by themselves. The
+cluster's ID changes, join tokens and the cluster secret end, and pubsub clients have to join again.
+Every member that `cluster peers` lists stays one, so remove those that you do not know first.
+Exits with 1 if a master or worker has not switched; it does when it reaches a master.
+
+Examples:
+  ipfs-kit cluster rekey --confirm"))]
+    Rekey {
+        /// Confirm that the ID, the join tokens and the secret may end
+        #[arg(long)]
+        confirm: bool,
+    },
     /// Leave the cluster; this node keeps its copies as local pins
     #[command(after_help = json_help::<LeaveReply>("\
 With `--force`, a worker or leecher needs neither a leader nor its own daemon.
@@ -113,6 +129,7 @@ pub async fn run(
         MemberCommand::TransferLeader { member } => {
             ("/api/v1/cluster/transfer-leader", json!({"member": member}))
         }
+        MemberCommand::Rekey { confirm } => return rekey::run(*confirm, client, context).await,
         MemberCommand::Leave { force } => return leave(*force, context).await,
     };
 

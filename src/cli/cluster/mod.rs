@@ -9,6 +9,7 @@ pub mod names;
 mod ok_to_stop;
 pub mod pins;
 mod recovery;
+mod rekey;
 mod secret;
 mod settings;
 mod status;

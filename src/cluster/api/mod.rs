@@ -20,6 +20,7 @@ mod pins;
 mod privacy;
 mod probes;
 mod recovery;
+mod rekey;
 pub mod rollout;
 mod saved_state;
 mod settings;

@@ -108,7 +108,7 @@ impl Cluster {
         // A running join saves the file before its membership begins.
         let _guard = self.inner.beginning.lock().await;
         let file = member_file::load(self.inner.parts.repo.dir())?
-            .filter(|file| file.cluster == token.cluster);
+            .filter(|file| file.cluster == token.cluster || file.former.contains(&token.cluster));
         let is_returning =
             file.is_some_and(|file| file.next.is_some() || self.membership().is_some());
         if is_returning { Ok(()) } else { Err(refusal) }

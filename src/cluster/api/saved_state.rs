@@ -98,7 +98,10 @@ impl SavedState {
             );
             return Err(refused(Kind::Conflict, message));
         }
-        SavedState::of(&state, key.id()).map_err(storage)
+
+        // The first id, so that the backups before and after a new key are those of one cluster.
+        let cluster = state.cluster().map_err(storage)?.unwrap_or(key.id());
+        SavedState::of(&state, cluster).map_err(storage)
     }
 
     fn of(state: &StateReader<Tables>, cluster: ClusterId) -> Result<SavedState, StateError> {

@@ -114,7 +114,8 @@ impl Founding {
             }
             _ => Err(refused(
                 Kind::Denied,
-                "the node has another secret, cannot read its secret file, or is not a master",
+                "the node has another secret, cannot read its secret file, or is not a master; or \
+                 `ipfs-kit cluster rekey` has retired the secret",
             )),
         }
     }
@@ -169,7 +170,8 @@ impl Founding {
     fn reply(&self, peer: PeerId, question: &Question, link: Option<Arc<Link>>) -> Reply {
         let role = question.role;
         let own = self.net.local_peer();
-        let secrets = self.admitting_secrets();
+        let mut secrets = self.admitting_secrets();
+        secrets.retain(|secret| link.as_ref().is_none_or(|link| !is_retired(link, secret)));
         let check = |proof: &ByteArray<32>| {
             secrets
                 .iter()
@@ -224,6 +226,20 @@ async fn note_outsider(link: &Link, peer: PeerId, question: &Question) {
         }
         _ => return,
     };
+}
+
+/// Whether a secret was retired with an old key. A master whose state lacks its own key cannot tell
+/// yet, and admits no node.
+fn is_retired(link: &Link, secret: &Secret) -> bool {
+    let Some(master) = link.master.as_ref().filter(|_| !link.former.is_empty()) else {
+        return false;
+    };
+    let Ok(history) = master.raft.state().key_history() else {
+        return true;
+    };
+
+    let public = ByteArray::new(secret.public());
+    !history.ids.contains(&link.cluster) || history.retired_secrets.contains(&public)
 }
 
 fn token(link: &Link, role: Role) -> Option<Token> {

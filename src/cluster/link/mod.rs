@@ -9,6 +9,7 @@ pub mod clock;
 pub mod connections;
 pub mod elections;
 pub mod hold_messages;
+mod keys;
 pub mod member_messages;
 mod own_addresses;
 pub mod part_messages;
@@ -32,7 +33,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -48,13 +49,13 @@ use super::{
     raft::{ProposeError, Raft, Timing},
     state::{FOUNDER, MAX_MEMBERS, Reply, Request},
 };
-use crate::base::{Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
+use crate::base::{HasKind, Kind, Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
 use crate::net::{HUB, Net, Stream, is_loopback};
 use crate::store::Repo;
 use elections::Elections;
 use own_addresses::NatAddresses;
 use pipeline::Pipelines;
-use rpc::{JoinRequest, MAX_ADDRS};
+use rpc::{Admission, JoinRequest, MAX_ADDRS};
 
 pub(crate) use rpc::{RpcRequest, RpcResponse, payload, unexpected};
 
@@ -113,6 +114,8 @@ pub struct Link {
     pub tasks: Tasks,
     /// The cluster's id.
     pub cluster: ClusterId,
+    /// The ids that the cluster had under its earlier keys, the oldest first.
+    pub(crate) former: Vec<ClusterId>,
     /// This node's role.
     pub role: Role,
     /// This node's id in the cluster; leechers have none.
@@ -129,6 +132,10 @@ pub struct Link {
     pub removed: CancellationToken,
     /// Cancelled when this node is to give up its role for the one in its membership file.
     pub switching: CancellationToken,
+    /// Notified when a master may have a newer key than this member.
+    pub(crate) key_in_doubt: Notify,
+    /// This member's credentials under a new key, until its services restart with them.
+    pub(crate) new_credentials: Mutex<Option<Admission>>,
     /// While this member has no leader: a master of another cluster that answers at its join
     /// addresses.
     pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
@@ -177,6 +184,7 @@ impl Link {
             clock,
             tasks,
             cluster: file.cluster,
+            former: file.former.clone(),
             role: file.role,
             node: file.node,
             timing: file.timing,
@@ -184,6 +192,8 @@ impl Link {
             master,
             removed: CancellationToken::new(),
             switching: CancellationToken::new(),
+            key_in_doubt: Notify::new(),
+            new_credentials: Mutex::default(),
             foreign_master: Mutex::default(),
             leechers: SeenLeechers::default(),
             pipelines: Pipelines::default(),
@@ -284,6 +294,8 @@ impl Link {
     pub fn note_removal(&self, refusal: &ClusterError) {
         if refusal.is_removal_of(self.peer, self.node) {
             self.removed.cancel();
+        } else if refusal.kind() == Kind::Denied {
+            self.key_in_doubt.notify_one();
         }
     }
 
@@ -386,6 +398,7 @@ impl Link {
 
         let mut file = self.file.lock();
         if !self.removed.is_cancelled()
+            && file.cluster == self.cluster
             && certificate.role == self.role
             && certificate.node == self.node
         {

@@ -19,8 +19,8 @@ use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role};
 use crate::cluster::local::member_values::MemberValues;
 use crate::cluster::model::{
-    Certificate, ClusterError, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord,
-    TaskSpec, TaskState, Token,
+    Certificate, ClusterError, ClusterId, ClusterKey, Fence, MasterInfo, Receipt, SignedSpec,
+    TaskId, TaskRecord, TaskSpec, TaskState, Token,
     alerts::Alert,
     cluster_error::WireError,
     reports::{TaskExplanation, TaskOutput},
@@ -439,6 +439,15 @@ pub struct Admission {
     /// Raft's timers, chosen when the cluster was founded.
     #[serde(default)]
     pub timing: Option<Timing>,
+    /// The ids that the cluster had under its earlier keys, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former: Vec<ClusterId>,
+}
+
+impl Admission {
+    pub(crate) fn key(&self) -> Option<ClusterKey> {
+        ClusterKey::from_bytes(self.cluster_key.as_ref()?)
+    }
 }
 
 impl std::fmt::Debug for Admission {

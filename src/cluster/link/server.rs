@@ -107,7 +107,10 @@ async fn serve(
                         Ok(()) => {
                             answer_limited(limits, permit, link, &certificate, level, ask).await
                         }
-                        Err(e) => Err(e.into()),
+                        Err(e) => {
+                            link.note_bad_certificate(peer);
+                            Err(e.into())
+                        }
                     }
                 }
                 (_, None) => Err(refused(Kind::Denied, "the call carries no certificate")),

@@ -1,5 +1,5 @@
 //! The files of a membership in the repo: `cluster/member.cbor` and, on masters, the cluster's key
-//! in `cluster/key`.
+//! in `cluster/key`, or in `cluster/next-key` while it is being replaced.
 //!
 //! Both are replaced atomically and readable by the owner only.
 
@@ -46,6 +46,9 @@ pub struct MemberFile {
     /// Set from the admission of a master or worker until `/settled` first succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    /// The ids that the cluster had under its earlier keys, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<ClusterId>,
 }
 
 /// A switch of roles that is not complete.
@@ -72,6 +75,7 @@ impl MemberFile {
             timing: None,
             next: None,
             is_new: false,
+            former: Vec::new(),
         }
     }
 }
@@ -86,6 +90,10 @@ fn member_path(repo: &Path) -> PathBuf {
 
 fn key_path(repo: &Path) -> PathBuf {
     folder(repo).join("key")
+}
+
+fn next_key_path(repo: &Path) -> PathBuf {
+    folder(repo).join("next-key")
 }
 
 /// The error for a damaged file.
@@ -165,12 +173,37 @@ pub fn save(repo: &Path, file: &MemberFile) -> Result<(), ClusterError> {
     write(&member_path(repo), &cbor::to_vec(file))
 }
 
+/// Saves a membership under a new key, which masters pass. A crash leaves both the old or both the
+/// new: [`load_key`] takes the key that belongs to the saved membership.
+pub fn save_with_key(
+    repo: &Path,
+    file: &MemberFile,
+    key: Option<&ClusterKey>,
+) -> Result<(), ClusterError> {
+    let Some(key) = key else {
+        return save(repo, file);
+    };
+
+    // After a crash, the current key may be only in the file that is about to be replaced.
+    if let Some(current) = load_key(repo)? {
+        save_key(repo, &current)?;
+    }
+    write(&next_key_path(repo), &key.to_bytes())?;
+    save(repo, file)?;
+
+    if let Err(error) = fs::rename(next_key_path(repo), key_path(repo)) {
+        warn!(%error, "failed to delete the cluster's old key");
+    }
+    Ok(())
+}
+
 /// Removes the membership, the cluster's key and its settings from `repo`; missing ones are no
 /// error.
 pub fn remove(repo: &Path) -> Result<(), ClusterError> {
     let paths = [
         member_path(repo),
         key_path(repo),
+        next_key_path(repo),
         MemberValues::path(repo),
         super::saved_time::path(repo),
     ];
@@ -207,11 +240,19 @@ pub fn unmark_log_ended(repo: &Path) -> Result<(), ClusterError> {
 
 /// Reads the cluster's key, which only masters have.
 pub fn load_key(repo: &Path) -> Result<Option<ClusterKey>, ClusterError> {
-    let path = key_path(repo);
-    match read(&path, MAX_BYTES as u64)? {
+    if let Some(next) = read_key(&next_key_path(repo))?
+        && load(repo)?.is_some_and(|file| file.cluster == next.id())
+    {
+        return Ok(Some(next));
+    }
+    read_key(&key_path(repo))
+}
+
+fn read_key(path: &Path) -> Result<Option<ClusterKey>, ClusterError> {
+    match read(path, MAX_BYTES as u64)? {
         Some(bytes) => ClusterKey::from_bytes(&bytes)
             .map(Some)
-            .ok_or_else(|| damaged(&path, "it does not contain a valid key")),
+            .ok_or_else(|| damaged(path, "it does not contain a valid key")),
         None => Ok(None),
     }
 }

@@ -130,6 +130,7 @@ pub(crate) async fn join(
         masters: link.masters(),
         cluster_key,
         timing: link.timing,
+        former: link.former.clone(),
     });
     Ok(if must_be_private {
         RpcResponse::AdmittedPrivately(admission)

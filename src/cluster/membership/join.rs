@@ -318,10 +318,7 @@ async fn ask(
     own.verify_shown_by(net.local_peer(), &token.cluster, own.issued_ms)?;
     own.require(request.role)?;
 
-    let key = admission
-        .cluster_key
-        .as_ref()
-        .and_then(|bytes| ClusterKey::from_bytes(bytes));
+    let key = admission.key();
     if request.role == Role::Master && key.as_ref().map(ClusterKey::id) != Some(token.cluster) {
         return Err(ClusterError::Protocol {
             peer,

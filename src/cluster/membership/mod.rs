@@ -1,5 +1,5 @@
 //! Who belongs to the cluster: [`join`] and [`admission`] with [`tokens`], changes by an operator
-//! ([`manage`]), [`recovery`], and how members find and reach each other. [`leader`] detects
+//! ([`manage`]), [`recovery`], a new key ([`rekey`]), and how members find and reach each other. [`leader`] detects
 //! failures and keeps the voters and the feature level.
 
 pub mod admission;
@@ -18,6 +18,7 @@ pub mod meeting;
 pub mod readmission;
 mod reconfiguration;
 pub mod recovery;
+pub mod rekey;
 pub mod relay;
 pub mod tokens;
 pub mod voters;

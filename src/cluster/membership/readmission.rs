@@ -117,11 +117,12 @@ pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
                 match response {
                     Ok(RpcResponse::Readmission(readmission)) => return Some(*readmission),
                     Err(error) if error.is_member_removed() => return None,
-                    // Masters of earlier releases cannot read the request.
+                    // Masters of earlier releases cannot read the request, and those with a new key
+                    // refuse the certificate.
                     Err(
                         ClusterError::Outdated { .. }
                         | ClusterError::Refused {
-                            kind: Kind::Invalid,
+                            kind: Kind::Invalid | Kind::Denied,
                             ..
                         },
                     ) => {

@@ -79,6 +79,7 @@ fn save(
         epoch,
         node,
         removed,
+        keys,
     } = renewed;
     let subject = Subject {
         peer_key: repo.keypair().public(),
@@ -89,6 +90,7 @@ fn save(
 
     let mut file = MemberFile::new(key.certify(subject, time::unix_ms()), vec![me]);
     file.timing = timing;
+    file.former = keys.before(key.id()).to_vec();
     member_file::save(repo.dir(), &file)?;
 
     Ok(Recovery {

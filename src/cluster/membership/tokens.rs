@@ -103,8 +103,19 @@ pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, Clus
 
 /// Revokes the recorded tokens that the master `node` has created.
 pub(crate) async fn revoke_created_by(link: &Link, node: NodeId) -> Result<(), ClusterError> {
+    revoke_each(link, |record| record.by == node).await
+}
+
+pub(crate) async fn revoke_all(link: &Link) -> Result<(), ClusterError> {
+    revoke_each(link, |_| true).await
+}
+
+async fn revoke_each(
+    link: &Link,
+    is_meant: impl Fn(&TokenRecord) -> bool,
+) -> Result<(), ClusterError> {
     let mut records = link.rows::<Tokens>(REQUEST_TIMEOUT).await?;
-    records.retain(|_, record| record.by == node && !record.revoked);
+    records.retain(|_, record| is_meant(record) && !record.revoked);
 
     for id in records.keys() {
         match revoke(link, id).await {

@@ -81,6 +81,11 @@ impl Secret {
         })
     }
 
+    /// What a master's secret has in common with those that derive from it. It admits no node.
+    pub(crate) fn public(&self) -> [u8; 32] {
+        self.public
+    }
+
     /// The caller's proof that it holds this secret.
     pub fn prove(&self, caller: &PeerId, master: &PeerId) -> [u8; 32] {
         mac(&self.key, &[&statement(caller, master)])

@@ -191,7 +191,7 @@ pub(super) async fn adopt_log(link: &Link, log: u64) -> Result<(), ClusterError>
         return Ok(());
     }
 
-    let history = format!("{}/{log}", link.cluster);
+    let history = format!("{}/{log}", link.first_id());
     link.repo
         .pins()
         .adopt_history(Some(history), log != FIRST_LOG)

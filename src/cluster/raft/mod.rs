@@ -73,7 +73,7 @@ pub use link::{Link, NetLink};
 pub use options::{Authorise, CertifiedMasters, RaftOptions, RaftStatus, SnapshotPolicy, Timing};
 pub(crate) use recovery::{NewEpoch, renew};
 pub(crate) use snapshot::{check as check_snapshot, read_rows as read_snapshot};
-pub(crate) use start::discard_ended;
+pub(crate) use start::{discard_ended, until_closed};
 
 pub(crate) use status::{RaftGroup, RaftPeer};
 

@@ -20,7 +20,7 @@ use super::{
         peer_limits::PeerLimits,
         saved_time,
     },
-    membership::{Members, contacts, discovery, introduction, relay},
+    membership::{Members, contacts, discovery, introduction, rekey, relay},
     model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
     pins::{self, PinTracker, Replicator},
     privacy::{self, RosterFeed},
@@ -256,6 +256,7 @@ pub(crate) fn start(
 
             tasks.spawn("pipelined rpc server", pipeline::serve(link.clone()));
             tasks.spawn("sessions", session::server::run(master.tasks.clone()));
+            tasks.spawn("new key for members", rekey::serve(link.clone()));
             tasks.spawn("relay server", relay::serve(link.clone()));
             tasks.spawn("clock server", clock::serve(link.clone(), clock_requests));
             tasks.spawn("confirmed time", clock::keep_time(link.clone()));

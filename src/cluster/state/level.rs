@@ -37,6 +37,8 @@ pub(crate) const REWIND_LEVEL: u32 = 7;
 pub(crate) const AUTHORS_LEVEL: u32 = 7;
 /// From this level on the removal of a user's pin leaves a row, by which it can be undone.
 pub(crate) const UNDO_LEVEL: u32 = 7;
+/// From this level on the cluster's key can be replaced, and tasks may name any of its ids.
+pub(crate) const REKEY_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.

@@ -10,6 +10,7 @@ use super::{
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
+    keys::KeyHistory,
     reader::{self, LOG_ID, StateReader, member_row, node_of_peer},
     records::{
         self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, SETTINGS, SettingRecord, node_key,
@@ -26,6 +27,7 @@ pub struct NewEpoch {
     pub node: NodeId,
     /// The masters whose membership has ended.
     pub removed: Vec<PeerId>,
+    pub keys: KeyHistory,
 }
 
 /// Begins a new epoch with `master` as the only master, after the loss of a majority or of all
@@ -44,6 +46,7 @@ pub fn begin_epoch(
         .ok_or(StateError::IndexOverflow(index))?;
 
     let members = StateReader::new(&*view).members()?;
+    let keys = StateReader::new(&*view).key_history()?;
     let mut context = EntryContext {
         view,
         meta,
@@ -97,6 +100,7 @@ pub fn begin_epoch(
         .put(SETTINGS, LOG_ID.as_bytes(), records::encode(&record));
 
     Ok(NewEpoch {
+        keys,
         epoch,
         node,
         removed,

@@ -15,6 +15,7 @@ mod dedup;
 mod error;
 pub mod facts;
 pub mod group;
+pub(crate) mod keys;
 pub(crate) mod legacy;
 mod level;
 mod member_cache;
@@ -44,7 +45,7 @@ pub use error::StateError;
 pub use level::FEATURE_LEVEL;
 pub use level::HOLDS_LEVEL;
 pub(crate) use level::{
-    AUTHORS_LEVEL, PRIVACY_LEVEL, REWIND_LEVEL, ROWS_LEVEL, SPLIT_LEVEL, UNDO_LEVEL,
+    AUTHORS_LEVEL, PRIVACY_LEVEL, REKEY_LEVEL, REWIND_LEVEL, ROWS_LEVEL, SPLIT_LEVEL, UNDO_LEVEL,
 };
 pub(crate) use member_cache::MemberCache;
 pub(crate) use members::{NewEpoch, begin_epoch};

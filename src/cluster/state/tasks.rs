@@ -201,7 +201,8 @@ impl EntryContext<'_, '_> {
     fn check_new_task(&self, task: &TaskId, spec: &TaskSpec) -> Result<Option<Reply>, StateError> {
         let refuse = |kind: Kind, message: &str| Ok(Some(Reply::refused(kind, message)));
 
-        if self.meta.cluster != Some(spec.cluster) {
+        let keys = || super::StateReader::new(&*self.view).key_history();
+        if self.meta.cluster != Some(spec.cluster) && !keys()?.ids.contains(&spec.cluster) {
             return refuse(Kind::Invalid, "the spec is for another cluster");
         }
         if let Err(error) = spec.check_sizes() {

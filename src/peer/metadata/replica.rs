@@ -96,6 +96,7 @@ impl Replica {
         let members = self.members.clone();
         let verifier = self.verifier.clone();
         let now = time::unix_ms();
+        let is_passed_on = at_ms.is_none();
 
         let stored = self.metadata.on_own_thread(move |store| {
             let mut allowed = HashMap::new();
@@ -106,8 +107,13 @@ impl Replica {
                     .find(|(peer, _)| peer == author)
                     .map(|(_, credential)| credential);
                 credential.is_some_and(|credential| {
-                    credential.len() <= MAX_CREDENTIAL_BYTES
-                        && members.allows(author, credential, *at_ms, true)
+                    if credential.len() > MAX_CREDENTIAL_BYTES {
+                        false
+                    } else if is_passed_on {
+                        members.allows_stored(author, credential, *at_ms)
+                    } else {
+                        members.allows(author, credential, *at_ms, true)
+                    }
                 })
             };
 
@@ -160,7 +166,7 @@ impl Replica {
                     store.credential(author)?
                 };
                 let credential = credential
-                    .filter(|credential| members.allows(author, credential, stamp.ms, true));
+                    .filter(|credential| members.allows_stored(author, credential, stamp.ms));
                 Ok(checked
                     .entry((*author, stamp.ms))
                     .or_insert(credential)

@@ -45,6 +45,12 @@ pub trait Members: Send + Sync + 'static {
     /// Whether a peer with this credential may read the space at the time `at_ms`, or publish in
     /// it.
     fn allows(&self, peer: &PeerId, credential: &[u8], at_ms: u64, publish: bool) -> bool;
+
+    /// Whether members may pass on an entry that its author has signed at the time `at_ms`.
+    #[doc(hidden)]
+    fn allows_stored(&self, author: &PeerId, credential: &[u8], at_ms: u64) -> bool {
+        self.allows(author, credential, at_ms, true)
+    }
 }
 
 /// One space that a node takes part in.

@@ -113,6 +113,8 @@ pub struct RestoreReply {
     pub id: String,
     /// CIDs of the blocks that the upload wants
     pub wanted: Vec<String>,
+    /// Whether the backup is of this cluster, under any of its keys
+    pub is_same_cluster: bool,
     /// Names of the settings that were set
     pub settings: Vec<String>,
     /// Names of the API tokens that were added
@@ -214,8 +216,8 @@ impl Node {
                 Box::pin(cluster.check_privacy_for(&saved)).await?;
 
                 // In the same cluster, they would undo later changes and revocations.
-                let own = cluster.membership().map(|member| member.cluster);
-                if is_whole && own != Some(saved.cluster) {
+                reply.is_same_cluster = cluster.ids().contains(&saved.cluster);
+                if is_whole && !reply.is_same_cluster {
                     let restored = Box::pin(cluster.restore_configuration(&saved)).await?;
                     reply.settings = restored.settings;
                     reply.tokens = restored.tokens;

@@ -38,6 +38,8 @@ impl Members for MetadataSpace {
 struct ClusterMembers {
     cluster: Cluster,
     id: ClusterId,
+    /// That id, and those of the cluster's earlier keys.
+    all_ids: Vec<ClusterId>,
 }
 
 impl Members for ClusterMembers {
@@ -54,6 +56,17 @@ impl Members for ClusterMembers {
                 && !(publish && certificate.role == Role::Leecher)
         })
     }
+
+    /// Records outlast the key under which their authors were members.
+    fn allows_stored(&self, author: &PeerId, credential: &[u8], at_ms: u64) -> bool {
+        let certificate = cbor::from_slice::<Certificate>(credential, MAX_CERTIFICATE_BYTES);
+        certificate.is_ok_and(|certificate| {
+            let id = certificate.cluster();
+            self.all_ids.contains(&id)
+                && certificate.verify_shown_by(*author, &id, at_ms).is_ok()
+                && certificate.role != Role::Leecher
+        })
+    }
 }
 
 /// Synchronises records until the node stops, and starts over when its membership changes.
@@ -67,6 +80,7 @@ pub async fn share(metadata: Metadata, net: Net, cluster: Cluster, space: Option
                 Arc::new(ClusterMembers {
                     cluster: cluster.clone(),
                     id: member.cluster,
+                    all_ids: cluster.ids(),
                 }),
             ),
             // A cluster's id has no dot.

@@ -208,8 +208,10 @@ impl Node {
         let cluster = &self.online()?.cluster;
         let token: Token = join.token.trim().parse().map_err(ClusterError::Token)?;
 
+        cluster.follow_key_to(token.cluster).await;
+        let ids = cluster.ids();
         if let Some(member) = cluster.membership() {
-            if member.cluster != token.cluster {
+            if member.cluster != token.cluster && !ids.contains(&token.cluster) {
                 return Err(NodeError::OtherCluster {
                     role: member.role,
                     cluster: member.cluster.to_string(),

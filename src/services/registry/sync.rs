@@ -325,10 +325,8 @@ impl Registry {
         }
         let cluster = self.cluster.as_ref().ok_or(RegistryError::NoDaemon)?;
         cluster.check_member()?;
-        Ok(Some((
-            cluster,
-            cluster.membership().ok_or(ClusterError::NotMember)?.cluster,
-        )))
+        let first_id = cluster.ids().first().copied();
+        Ok(Some((cluster, first_id.ok_or(ClusterError::NotMember)?)))
     }
 
     /// The rows that the cluster lacks. A move from before this node joined is left out if another

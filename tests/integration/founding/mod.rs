@@ -4,6 +4,7 @@
 mod faults;
 mod lost_masters;
 mod members;
+mod new_key;
 mod returns;
 mod secrets;
 

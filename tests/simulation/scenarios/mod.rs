@@ -1,6 +1,7 @@
 //! Written stories, for behaviour that takes long only because it waits for timers.
 
 mod backups;
+mod new_key;
 mod strays;
 
 use std::time::Duration;

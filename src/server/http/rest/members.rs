@@ -111,8 +111,8 @@ const UNCONFIRMED: &str = "no master has confirmed the departure; if the cluster
     lists this node as lost until `ipfs-kit cluster remove`. This node's copies are now its own \
     pins, named 'cluster'";
 
-const KEY_REMAINS: &str = "a master cannot be revoked: it may have kept the cluster's key, with \
-    which it can admit any node. If you do not trust that machine, found a new cluster";
+const KEY_REMAINS: &str = "a former master may have kept the cluster's key, with which it can admit any node. \
+    If you do not trust that machine, run `ipfs-kit cluster rekey` on a master";
 const TOKENS_REVOKED: &str = "the join tokens that this master created are revoked";
 
 /// The size of the chunks in which a backup is sent.

@@ -31,6 +31,7 @@ pub mod plugins;
 mod privacy;
 pub mod process;
 pub mod registry;
+pub mod rekey;
 pub mod repo;
 mod samples;
 pub(super) mod session;

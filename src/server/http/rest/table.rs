@@ -251,6 +251,13 @@ fn members() -> Vec<Route> {
             members::transfer_leader,
         ),
         Route::post(
+            "/api/v1/cluster/rekey",
+            Admin,
+            "Replace the cluster's key",
+            super::rekey::rekey,
+        )
+        .note("The cluster's ID changes. Replies once the members that answer have switched."),
+        Route::post(
             "/api/v1/cluster/leave",
             Admin,
             "Leave the cluster",

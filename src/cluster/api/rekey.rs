@@ -1,0 +1,207 @@
+//! Gives the cluster a new key, and restarts this member's services with it. `membership::rekey`
+//! has the protocol.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures::{StreamExt, future::BoxFuture, stream};
+
+use crate::base::{
+    Kind, PeerId, Role,
+    retry::{self, Retry},
+    time,
+};
+use crate::cluster::link::{
+    Link, REQUEST_TIMEOUT,
+    rpc::{self, Admission},
+};
+use crate::cluster::local::member_file;
+use crate::cluster::membership::{contacts, rekey};
+use crate::cluster::model::{ClusterId, refused, secret::Secret, storage};
+use crate::cluster::service::Services;
+use crate::cluster::{Cluster, ClusterError, raft};
+
+/// How long the command waits for this master to restart its services.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the command waits after the last member that has taken the key.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const CONCURRENT_PROBES: usize = 128;
+
+/// The outcome of [`Cluster::rekey`].
+pub struct Rekeyed {
+    /// The cluster's new id.
+    pub cluster: ClusterId,
+    /// The members that have taken the new key.
+    pub switched: Vec<PeerId>,
+    /// The masters and workers that still trust the old one.
+    pub missing: Vec<PeerId>,
+    /// The leechers that do, or are clients that have to join again.
+    pub missing_leechers: Vec<PeerId>,
+    pub has_retired_secrets: bool,
+}
+
+impl Cluster {
+    /// Replaces the cluster's key, and waits for the members to take the new one. On masters only.
+    #[doc(hidden)]
+    pub fn rekey(&self) -> BoxFuture<'_, Result<Rekeyed, ClusterError>> {
+        Box::pin(async move {
+            let link = self.link()?;
+            let state = link.master("replace the cluster's key")?.raft.state();
+            let secrets = self.own_secrets()?;
+            let (leechers, _) = contacts::list(&link).await?;
+            let credentials = rekey::prepare(&link, &secrets).await?;
+
+            let members = state.members().map_err(storage)?;
+            let members = Vec::from_iter(members.iter().map(|member| member.peer));
+            let cluster = credentials.certificate.cluster();
+            link.switch_key(credentials);
+            let link = self.until_restarted(link, cluster).await?;
+
+            // Leechers may be off for long, and pubsub clients serve no calls.
+            let daemons = link.net.peers().speaking(rpc::PROTOCOL);
+            let running = daemons.into_iter().filter(|it| leechers.contains_key(it));
+            let awaited = members.iter().copied().chain(running).collect();
+            let switched = until_switched(&link, awaited).await;
+
+            // The command has shown nothing unless the masters work together again.
+            link.catch_up(REQUEST_TIMEOUT).await.map_err(|error| {
+                let message = format!(
+                    "this master has the new key, and the others take it when they reach it; \
+                     until then, {error}"
+                );
+                refused(Kind::Offline, message)
+            })?;
+
+            let is_missing = |peer: &PeerId| !switched.contains(peer);
+            Ok(Rekeyed {
+                cluster,
+                missing: members.into_iter().filter(is_missing).collect(),
+                missing_leechers: leechers.into_keys().filter(is_missing).collect(),
+                switched,
+                has_retired_secrets: !secrets.is_empty(),
+            })
+        })
+    }
+
+    fn own_secrets(&self) -> Result<Vec<Secret>, ClusterError> {
+        let options = self.inner.founding.lock().clone();
+        options.map_or(Ok(Vec::new()), |options| options.secrets())
+    }
+
+    /// Waits until the services of `old` have been replaced, and returns the new link.
+    async fn until_restarted(
+        &self,
+        old: Arc<Link>,
+        cluster: ClusterId,
+    ) -> Result<Arc<Link>, ClusterError> {
+        let _ = tokio::time::timeout(RESTART_TIMEOUT, self.outlast(old)).await;
+
+        let link = self.link().ok().filter(|link| link.has_had_id(cluster));
+        link.ok_or_else(|| {
+            let message = "this master has not restarted with the new key; its log has the cause";
+            refused(Kind::Conflict, message)
+        })
+    }
+
+    /// Waits until the services of this link have ended, and have been replaced or cleaned up.
+    async fn outlast(&self, link: Arc<Link>) {
+        link.tasks.stopped().await;
+        // A master restarts only when nothing holds its log.
+        drop(link);
+        drop(self.inner.beginning.lock().await);
+    }
+
+    /// Takes a new key that this member has missed, unless it knows the id `wanted` already.
+    #[doc(hidden)]
+    pub async fn follow_key_to(&self, wanted: ClusterId) {
+        if let Ok(link) = self.link()
+            && !link.has_had_id(wanted)
+            && Box::pin(rekey::ask_masters(&link)).await
+        {
+            self.outlast(link).await;
+        }
+    }
+
+    /// The ids of this member's cluster, the oldest first; none without a membership. The first
+    /// names the cluster in what must outlast its key.
+    #[doc(hidden)]
+    pub fn ids(&self) -> Vec<ClusterId> {
+        let ids = |link: Arc<Link>| [&link.former[..], &[link.cluster]].concat();
+        self.link().map(ids).unwrap_or_default()
+    }
+
+    /// Restarts the services with a new key, or with the old one if the new one cannot be saved.
+    /// Boxed, because the next services may end in the same way.
+    pub(in crate::cluster) fn restart_with(
+        self,
+        services: Arc<Services>,
+        credentials: Admission,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let _guard = self.inner.beginning.lock().await;
+            let link = services.link.clone();
+            if services.leaving.load(Ordering::Relaxed) {
+                return;
+            }
+
+            // This also syncs the state, by which a master answers the others after a crash.
+            if let Some(master) = &link.master {
+                master.raft.shutdown().await;
+            }
+            self.explain_absence("it is switching to the cluster's new key".into());
+            self.stop_services(&link);
+
+            match link.save_new_key(credentials) {
+                Ok(()) => info!("the cluster has a new key; restarting this member's services"),
+                Err(error) => error!(%error, "failed to save the cluster's new key"),
+            }
+            drop((link, services));
+
+            let mut retry = Retry::new(retry::SERVICE);
+            while let Err(error) = self.resume().await {
+                warn!(%error, "failed to restart this member's services; trying again");
+                retry.wait().await;
+            }
+        })
+    }
+
+    async fn resume(&self) -> Result<(), ClusterError> {
+        let repo = &self.inner.parts.repo;
+        let Some(file) = member_file::load(repo.dir())? else {
+            return Ok(());
+        };
+
+        if file.role == Role::Master {
+            raft::until_closed(repo).await?;
+        }
+        self.begin(file).await
+    }
+}
+
+/// Calls each member until it accepts this master's certificate, and returns those that did. The
+/// refused calls are what makes them ask for the key.
+async fn until_switched(link: &Link, mut pending: Vec<PeerId>) -> Vec<PeerId> {
+    let mut switched = vec![link.peer];
+    let mut last_progress = time::now();
+    pending.retain(|peer| *peer != link.peer);
+
+    while !pending.is_empty() && last_progress.elapsed() < IDLE_TIMEOUT {
+        let mut probes = stream::iter(std::mem::take(&mut pending))
+            .map(|peer| async move { (peer, link.probe(peer).await.is_some()) })
+            .buffer_unordered(CONCURRENT_PROBES);
+
+        while let Some((peer, has_answered)) = probes.next().await {
+            if has_answered {
+                switched.push(peer);
+                last_progress = time::now();
+            } else {
+                pending.push(peer);
+            }
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
+    switched
+}
