@@ -110,7 +110,7 @@ pub struct RestoreArgs {
     /// Restore pins, versions, metadata, settings and API tokens into the running cluster
     #[arg(long)]
     with_content: bool,
-    /// Restore only this: a pin's CID or name, dataset:NAME[@VERSION] or model:NAME[@VERSION]
+    /// Restore only this: a pin's CID or name, `dataset:NAME[@VERSION]` or `model:NAME[@VERSION]`
     #[arg(long, value_name = "WHAT")]
     only: Vec<String>,
     /// The ID or number of a backup with content [default: the newest]

@@ -117,29 +117,25 @@ pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
         return Ok(());
     }
 
-    until_closed(repo).await?;
+    // Tasks of the ended membership drop their handles soon after Raft's shutdown.
+    let closed = async {
+        while repo.is_raft_open(NAME) {
+            tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
+        return Err(ClusterError::Timeout {
+            what: "the previous membership's Raft log to close".into(),
+            limit: CLOSE_TIMEOUT,
+        });
+    }
+
     let removing = repo.clone();
     let removed = crate::base::spawn_blocking(move || removing.remove_raft(NAME)).await;
     removed
         .map_err(|_| ClusterError::Stopped)?
         .map_err(storage)?;
     member_file::unmark_log_ended(repo.dir())
-}
-
-/// Waits until the tasks of an ended membership have dropped their handles of the log and the state,
-/// which they do soon after Raft's shutdown.
-pub(crate) async fn until_closed(repo: &Repo) -> Result<(), ClusterError> {
-    let closed = async {
-        while repo.is_raft_open(NAME) {
-            tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
-        }
-    };
-
-    let waited = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
-    waited.map_err(|_| ClusterError::Timeout {
-        what: "the previous membership's Raft log to close".into(),
-        limit: CLOSE_TIMEOUT,
-    })
 }
 
 /// See [`Raft::start`].
