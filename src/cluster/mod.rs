@@ -117,6 +117,8 @@ struct Inner {
     absence: Mutex<Option<String>>,
     /// Whether this node is configured to create its cluster.
     founds_itself: AtomicBool,
+    /// Set while the services restart with a new key.
+    is_switching_key: AtomicBool,
     /// The static settings of the membership, with the file of secrets.
     founding: Mutex<Option<FoundingOptions>>,
     /// Whether this node has left a cluster since its start, so that its settings must not make it
@@ -198,6 +200,7 @@ impl Cluster {
                 services: Mutex::default(),
                 absence: Mutex::default(),
                 founds_itself: AtomicBool::new(false),
+                is_switching_key: AtomicBool::new(false),
                 founding: Mutex::default(),
                 has_left: AtomicBool::new(false),
                 role: watch::Sender::new(None),
@@ -256,6 +259,7 @@ impl Cluster {
 
         *self.inner.services.lock() = Some(services.clone());
         *self.inner.absence.lock() = None;
+        self.inner.is_switching_key.store(false, Ordering::Relaxed);
         self.inner.role.send_replace(Some(link.role));
         Ok(())
     }
@@ -406,6 +410,9 @@ impl Cluster {
 
     fn services(&self) -> Result<Arc<Services>, ClusterError> {
         let services = self.inner.services.lock();
+        if self.inner.is_switching_key.load(Ordering::Relaxed) {
+            return Err(link::keys::switching());
+        }
         if let Some(services) = &*services {
             return Ok(services.clone());
         }

@@ -31,8 +31,8 @@ pub async fn run(is_confirmed: bool, client: &Client, context: &Context) -> Resu
     if !reply.missing_leechers.is_empty() {
         context.note(&format!(
             "warning: these leechers have not switched; daemons do when they return, and pubsub \
-             clients have to join again: {}",
-            names.annotate(&reply.missing_leechers.join(", "))
+             clients have to join again:\n  {}",
+            names.annotate(&reply.missing_leechers.join("\n  "))
         ));
     }
 
@@ -40,8 +40,8 @@ pub async fn run(is_confirmed: bool, client: &Client, context: &Context) -> Resu
         return Ok(());
     }
     Err(Failure::new(format!(
-        "the key is replaced, but these members trust the old one until they reach a master: {}; \
-         start or upgrade them, or run `ipfs-kit cluster remove`",
-        names.annotate(&reply.missing.join(", "))
+        "the key is replaced, but these members trust the old one until they reach a master; \
+         start, upgrade or remove them:\n  {}",
+        names.annotate(&reply.missing.join("\n  "))
     )))
 }

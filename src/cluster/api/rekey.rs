@@ -9,7 +9,7 @@ use std::{
 use futures::{StreamExt, future::BoxFuture, stream};
 
 use crate::base::{
-    Kind, PeerId, Role,
+    Kind, PeerId,
     retry::{self, Retry},
     time,
 };
@@ -21,12 +21,13 @@ use crate::cluster::local::member_file;
 use crate::cluster::membership::{contacts, rekey};
 use crate::cluster::model::{ClusterId, refused, secret::Secret, storage};
 use crate::cluster::service::Services;
-use crate::cluster::{Cluster, ClusterError, raft};
+use crate::cluster::{Cluster, ClusterError};
 
 /// How long the command waits for this master to restart its services.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the command waits after the last member that has taken the key.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const CONCURRENT_PROBES: usize = 128;
 
@@ -51,6 +52,7 @@ impl Cluster {
             let link = self.link()?;
             let state = link.master("replace the cluster's key")?.raft.state();
             let secrets = self.own_secrets()?;
+            link.catch_up(REQUEST_TIMEOUT).await?;
             let (leechers, _) = contacts::list(&link).await?;
             let credentials = rekey::prepare(&link, &secrets).await?;
 
@@ -58,13 +60,19 @@ impl Cluster {
             let members = Vec::from_iter(members.iter().map(|member| member.peer));
             let cluster = credentials.certificate.cluster();
             link.switch_key(credentials);
-            let link = self.until_restarted(link, cluster).await?;
+            let link = self.until_restarted(&link, cluster).await?;
 
             // Leechers may be off for long, and pubsub clients serve no calls.
             let daemons = link.net.peers().speaking(rpc::PROTOCOL);
             let running = daemons.into_iter().filter(|it| leechers.contains_key(it));
             let awaited = members.iter().copied().chain(running).collect();
             let switched = until_switched(&link, awaited).await;
+
+            if link.superseded.is_cancelled() {
+                let message = "another command has replaced the key once more; see \
+                    `ipfs-kit cluster status`";
+                return Err(refused(Kind::Conflict, message));
+            }
 
             // The command has shown nothing unless the masters work together again.
             link.catch_up(REQUEST_TIMEOUT).await.map_err(|error| {
@@ -94,7 +102,7 @@ impl Cluster {
     /// Waits until the services of `old` have been replaced, and returns the new link.
     async fn until_restarted(
         &self,
-        old: Arc<Link>,
+        old: &Link,
         cluster: ClusterId,
     ) -> Result<Arc<Link>, ClusterError> {
         let _ = tokio::time::timeout(RESTART_TIMEOUT, self.outlast(old)).await;
@@ -107,10 +115,8 @@ impl Cluster {
     }
 
     /// Waits until the services of this link have ended, and have been replaced or cleaned up.
-    async fn outlast(&self, link: Arc<Link>) {
+    async fn outlast(&self, link: &Link) {
         link.tasks.stopped().await;
-        // A master restarts only when nothing holds its log.
-        drop(link);
         drop(self.inner.beginning.lock().await);
     }
 
@@ -121,7 +127,7 @@ impl Cluster {
             && !link.has_had_id(wanted)
             && Box::pin(rekey::ask_masters(&link)).await
         {
-            self.outlast(link).await;
+            self.outlast(&link).await;
         }
     }
 
@@ -147,11 +153,12 @@ impl Cluster {
                 return;
             }
 
+            self.inner.is_switching_key.store(true, Ordering::Relaxed);
+            link.superseded.cancel();
             // This also syncs the state, by which a master answers the others after a crash.
             if let Some(master) = &link.master {
-                master.raft.shutdown().await;
+                master.raft.shutdown_for_restart().await;
             }
-            self.explain_absence("it is switching to the cluster's new key".into());
             self.stop_services(&link);
 
             match link.save_new_key(credentials) {
@@ -160,24 +167,35 @@ impl Cluster {
             }
             drop((link, services));
 
-            let mut retry = Retry::new(retry::SERVICE);
+            let mut retry = Retry::new(retry::REQUEST);
+            let mut last_warning = time::now();
             while let Err(error) = self.resume().await {
-                warn!(%error, "failed to restart this member's services; trying again");
+                if last_warning.elapsed() >= WARNING_INTERVAL {
+                    warn!(%error, "failed to restart this member's services; trying again");
+                    last_warning = time::now();
+                }
                 retry.wait().await;
             }
         })
     }
 
+    /// On a master, this fails for the moment in which the old log is still open.
     async fn resume(&self) -> Result<(), ClusterError> {
-        let repo = &self.inner.parts.repo;
-        let Some(file) = member_file::load(repo.dir())? else {
-            return Ok(());
-        };
-
-        if file.role == Role::Master {
-            raft::until_closed(repo).await?;
+        match member_file::load(self.inner.parts.repo.dir())? {
+            Some(file) => self.begin(file).await,
+            None => {
+                self.inner.is_switching_key.store(false, Ordering::Relaxed);
+                Ok(())
+            }
         }
-        self.begin(file).await
+    }
+
+    /// As [`Cluster::services`], but waits while they restart with a new key.
+    pub(super) async fn settled_services(&self) -> Result<Arc<Services>, ClusterError> {
+        if self.inner.is_switching_key.load(Ordering::Relaxed) {
+            let _ = tokio::time::timeout(RESTART_TIMEOUT, self.inner.beginning.lock()).await;
+        }
+        self.services()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::base::{Cid, Kind, PeerId};
+use crate::base::{Cid, Kind, PeerId, time};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse, payload,
     server::MAX_WAIT_MS,
@@ -109,9 +109,21 @@ impl Cluster {
         task: TaskId,
         timeout: Duration,
     ) -> Result<Receipt, ClusterError> {
-        let published = self.inner.published.lock().specs.get(&task).cloned();
-        let outcome =
-            submit::outcome_of(&self.services()?.submitter, task, published, timeout).await;
+        let began = time::now();
+        let mut remaining = timeout;
+        let outcome = loop {
+            let author = self.settled_services().await?.submitter.clone();
+            let published = self.inner.published.lock().specs.get(&task).cloned();
+            // Masters would reject a spec from before a new key.
+            let published = published.filter(|it| it.spec().cluster == author.link.cluster);
+
+            tokio::select! {
+                biased;
+                () = author.link.superseded.cancelled() => {}
+                outcome = submit::outcome_of(&author, task, published, remaining) => break outcome,
+            }
+            remaining = timeout.saturating_sub(began.elapsed());
+        };
 
         if outcome.is_ok() {
             let mut published = self.inner.published.lock();
@@ -208,7 +220,7 @@ impl Cluster {
         params: BTreeMap<String, String>,
         life: Duration,
     ) -> Result<SignedSpec, ClusterError> {
-        let link = self.link()?;
+        let link = self.settled_services().await?.link.clone();
         link.clock.settled().await;
         submit::sign_with_priority(
             &link,

@@ -169,7 +169,10 @@ impl Link {
 
         tokio::select! {
             biased;
-            response = calling => response.inspect_err(|e| self.note_removal(e)),
+            response = calling => response.map_err(|error| {
+                self.note_removal(&error);
+                self.note_other_key(error)
+            }),
             leader = successor, if repeatable => {
                 Ok(RpcResponse::Elsewhere { leader: Some(leader), masters: self.masters() })
             }
@@ -277,6 +280,14 @@ impl Link {
     /// refused as busy fails at once, since either the leader has refused it or this member has too
     /// many open calls.
     pub async fn call_any_master(&self, request: RpcRequest, timeout: Duration) -> Response {
+        tokio::select! {
+            biased;
+            () = self.superseded.cancelled() => Err(super::keys::switching()),
+            response = self.call_own_or_other(request, timeout) => response,
+        }
+    }
+
+    async fn call_own_or_other(&self, request: RpcRequest, timeout: Duration) -> Response {
         let timeout = self.timeout_for_masters(timeout);
         if self.master.is_some() {
             let own = self.certificate();

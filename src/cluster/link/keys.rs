@@ -1,9 +1,20 @@
 //! What a [`Link`] knows about the cluster's earlier keys, and about its next one.
 
 use super::{Link, rpc::Admission};
-use crate::base::PeerId;
+use crate::base::{Kind, PeerId};
 use crate::cluster::local::member_file::{self, MemberFile};
 use crate::cluster::model::{ClusterError, ClusterId};
+
+/// How [`CertError::Foreign`](crate::cluster::model::CertError::Foreign) begins. Only the text of
+/// an error is sent.
+const FOREIGN: &str = "the certificate belongs to cluster ";
+
+/// The error of calls while this member restarts with a new key. Callers treat it as an election.
+pub(crate) fn switching() -> ClusterError {
+    ClusterError::NoLeader {
+        reason: "this member is switching to the cluster's new key".into(),
+    }
+}
 
 impl Link {
     /// The id with which the cluster was founded.
@@ -19,6 +30,21 @@ impl Link {
     pub(super) fn note_bad_certificate(&self, caller: PeerId) {
         if self.master_peers().contains(&caller) {
             self.key_in_doubt.notify_one();
+        }
+    }
+
+    /// Call it with the error of a call to a master. A master that has another key than this member
+    /// counts as unreachable, since one of the two may be about to switch.
+    pub(super) fn note_other_key(&self, error: ClusterError) -> ClusterError {
+        match error {
+            ClusterError::Refused {
+                kind: Kind::Denied,
+                message,
+            } if message.starts_with(FOREIGN) => {
+                self.key_in_doubt.notify_one();
+                ClusterError::NoLeader { reason: message }
+            }
+            other => other,
         }
     }
 

@@ -9,7 +9,7 @@ pub mod clock;
 pub mod connections;
 pub mod elections;
 pub mod hold_messages;
-mod keys;
+pub mod keys;
 pub mod member_messages;
 mod own_addresses;
 pub mod part_messages;
@@ -49,7 +49,7 @@ use super::{
     raft::{ProposeError, Raft, Timing},
     state::{FOUNDER, MAX_MEMBERS, Reply, Request},
 };
-use crate::base::{HasKind, Kind, Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
+use crate::base::{Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
 use crate::net::{HUB, Net, Stream, is_loopback};
 use crate::store::Repo;
 use elections::Elections;
@@ -134,6 +134,8 @@ pub struct Link {
     pub switching: CancellationToken,
     /// Notified when a master may have a newer key than this member.
     pub(crate) key_in_doubt: Notify,
+    /// Cancelled when this link gives way to one with a new key.
+    pub(crate) superseded: CancellationToken,
     /// This member's credentials under a new key, until its services restart with them.
     pub(crate) new_credentials: Mutex<Option<Admission>>,
     /// While this member has no leader: a master of another cluster that answers at its join
@@ -193,6 +195,7 @@ impl Link {
             removed: CancellationToken::new(),
             switching: CancellationToken::new(),
             key_in_doubt: Notify::new(),
+            superseded: CancellationToken::new(),
             new_credentials: Mutex::default(),
             foreign_master: Mutex::default(),
             leechers: SeenLeechers::default(),
@@ -294,8 +297,6 @@ impl Link {
     pub fn note_removal(&self, refusal: &ClusterError) {
         if refusal.is_removal_of(self.peer, self.node) {
             self.removed.cancel();
-        } else if refusal.kind() == Kind::Denied {
-            self.key_in_doubt.notify_one();
         }
     }
 

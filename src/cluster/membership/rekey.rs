@@ -61,9 +61,9 @@ enum Answer {
 }
 
 /// Records a new key and retires `secrets`, and returns this master's credentials under that key.
+/// The master must have caught up with the log.
 pub(crate) async fn prepare(link: &Link, secrets: &[Secret]) -> Result<Admission, ClusterError> {
     let state = link.master("replace the cluster's key")?.raft.state();
-    link.catch_up(REQUEST_TIMEOUT).await?;
     if state.level().map_err(storage)? < REKEY_LEVEL {
         let message = "the key can be replaced once all masters of the cluster are upgraded";
         return Err(refused(Kind::Conflict, message));

@@ -98,7 +98,10 @@ pub enum TokenError {
         expires_ms: u64,
     },
     /// The token belongs to another cluster.
-    #[error("the join token is for cluster {token}, not for {cluster}")]
+    #[error(
+        "the join token is for cluster {token}, not for {cluster}; a token also ends when its \
+         cluster gets a new key"
+    )]
     Foreign {
         /// The token's cluster.
         token: ClusterId,

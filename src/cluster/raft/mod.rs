@@ -73,7 +73,7 @@ pub use link::{Link, NetLink};
 pub use options::{Authorise, CertifiedMasters, RaftOptions, RaftStatus, SnapshotPolicy, Timing};
 pub(crate) use recovery::{NewEpoch, renew};
 pub(crate) use snapshot::{check as check_snapshot, read_rows as read_snapshot};
-pub(crate) use start::{discard_ended, until_closed};
+pub(crate) use start::discard_ended;
 
 pub(crate) use status::{RaftGroup, RaftPeer};
 
@@ -451,6 +451,15 @@ impl Raft {
         if let Err(e) = self.inner.machine.sync().await {
             warn!(%e, "failed to sync the cluster's state to disk");
         }
+    }
+
+    /// As [`Raft::shutdown`], so that another Raft can use the files although handles of this one
+    /// remain. The log closes by itself, once nothing applies entries any more.
+    pub(in crate::cluster) async fn shutdown_for_restart(&self) {
+        self.shutdown().await;
+
+        let snapshots = self.inner.machine.snapshots().clone();
+        let _ = crate::base::spawn_blocking(move || snapshots.close()).await;
     }
 
     /// Whether this master leads and a majority has answered it within the leader's lease.

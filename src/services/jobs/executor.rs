@@ -555,7 +555,12 @@ impl<'a> Executor<'a> {
             task.unanswered = Some(Box::new(signed));
         } else {
             self.unfinished.lock().remove(&id);
-            if !is_busy && !matches!(error, ClusterError::Spec(SpecError::Expired { .. })) {
+            // The spec has expired, or is from before a new key of the cluster.
+            let needs_new_spec = matches!(
+                error,
+                ClusterError::Spec(SpecError::Expired { .. } | SpecError::Foreign { .. })
+            );
+            if !is_busy && !needs_new_spec {
                 return Err(error);
             }
         }

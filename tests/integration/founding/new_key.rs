@@ -119,3 +119,42 @@ fn after_a_new_key_a_removed_masters_repo_reads_nothing_and_admits_no_one() {
     has_record(&newcomer);
     assert_eq!(ok(&newcomer, &format!("cat {after}")), "after");
 }
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn waiting_clients_delay_no_master_and_get_their_results() {
+    let site = Site::new(3);
+    let mut all = site.start_masters();
+    all.push(site.start(3, "worker"));
+    one_cluster(&all);
+    all[0].status(|status| status["feature_level"].as_u64() >= Some(7));
+
+    // No member has the label yet, so the tasks stay pending.
+    fs::create_dir(site.path("texts")).unwrap();
+    fs::write(site.path("texts/one"), "two words").unwrap();
+    let texts = ok(
+        &all[0],
+        &format!("add -r -Q {}", site.path("texts").display()),
+    );
+    let task = "task submit noop --needs gpu --wait --timeout 5m";
+    let job = format!("job run word-count --over {texts} --needs gpu --timeout 5m");
+
+    let _with_label = std::thread::scope(|scope| {
+        for member in &all {
+            scope.spawn(|| ok(member, task));
+        }
+        for member in [&all[1], &all[3]] {
+            scope.spawn(|| ok(member, &job));
+        }
+        all[0].until(&["task", "list", "--state", "pending"], |listed| {
+            listed["tasks"].as_array().is_some_and(|it| it.len() == 6)
+        });
+        let rekeying = all[0].run(&["cluster", "rekey", "--confirm"]);
+
+        site.secret("master", &[]);
+        let mut command = site.command(4, "master", &["worker"]);
+        let with_label = Process::spawn(command.env("IPFS_KIT_TASKS_LABELS", "gpu"));
+        stdout_of(rekeying);
+        with_label
+    });
+}

@@ -74,8 +74,8 @@ pub(crate) struct SnapshotStore {
     kv: Arc<dyn Kv>,
     folder: PathBuf,
     status: Mutex<Status>,
-    /// Held during a build.
-    building: Mutex<()>,
+    /// Held during a build. True once another store may use the folder.
+    building: Mutex<bool>,
     /// Held while the current file is replaced or opened.
     file: Mutex<()>,
     /// Whether Raft runs; before that, openraft builds a missing snapshot.
@@ -255,7 +255,11 @@ impl SnapshotStore {
     /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full
     /// disk, the current one stays. Blocks.
     pub fn build(&self) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
-        let _building = self.building.lock();
+        let is_closed = self.building.lock();
+        if *is_closed {
+            return Err(io::Error::other("Raft has stopped"));
+        }
+
         let path = self.folder.join(format!("building-{:016x}", random::u64()));
         let built = self.build_at(&path);
 
@@ -295,6 +299,11 @@ impl SnapshotStore {
             }
         }
         built
+    }
+
+    /// Waits for a running build, and prevents further ones. Blocks.
+    pub fn close(&self) {
+        *self.building.lock() = true;
     }
 
     fn build_at(&self, path: &Path) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
