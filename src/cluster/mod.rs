@@ -526,7 +526,7 @@ impl Cluster {
         let mut file = MemberFile::new(joined.admission.certificate, joined.admission.masters);
         file.is_new = file.node.is_some();
         file.timing = joined.admission.timing;
-        file.former = joined.admission.former;
+        file.former = joined.former;
         member_file::save(repo.dir(), &file)?;
 
         self.begin_detached(file, guard).await?;

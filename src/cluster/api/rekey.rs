@@ -13,10 +13,7 @@ use crate::base::{
     retry::{self, Retry},
     time,
 };
-use crate::cluster::link::{
-    Link, REQUEST_TIMEOUT,
-    rpc::{self, Admission},
-};
+use crate::cluster::link::{Link, REQUEST_TIMEOUT, member_messages::Credentials, rpc};
 use crate::cluster::local::member_file;
 use crate::cluster::membership::{contacts, rekey};
 use crate::cluster::model::{ClusterId, refused, secret::Secret, storage};
@@ -58,7 +55,7 @@ impl Cluster {
 
             let members = state.members().map_err(storage)?;
             let members = Vec::from_iter(members.iter().map(|member| member.peer));
-            let cluster = credentials.certificate.cluster();
+            let cluster = credentials.admission.certificate.cluster();
             link.switch_key(credentials);
             let link = self.until_restarted(&link, cluster).await?;
 
@@ -144,7 +141,7 @@ impl Cluster {
     pub(in crate::cluster) fn restart_with(
         self,
         services: Arc<Services>,
-        credentials: Admission,
+        credentials: Credentials,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let _guard = self.inner.beginning.lock().await;

@@ -1,6 +1,6 @@
 //! What a [`Link`] knows about the cluster's earlier keys, and about its next one.
 
-use super::{Link, rpc::Admission};
+use super::{Link, member_messages::Credentials};
 use crate::base::{Kind, PeerId};
 use crate::cluster::local::member_file::{self, MemberFile};
 use crate::cluster::model::{ClusterError, ClusterId};
@@ -49,24 +49,31 @@ impl Link {
     }
 
     /// Makes this member restart its services with these credentials.
-    pub(crate) fn switch_key(&self, credentials: Admission) {
+    pub(crate) fn switch_key(&self, credentials: Credentials) {
         *self.new_credentials.lock() = Some(credentials);
         self.key_in_doubt.notify_one();
     }
 
     /// Saves the membership under a new key, unless it has ended. The services must have stopped.
-    pub(crate) fn save_new_key(&self, credentials: Admission) -> Result<(), ClusterError> {
+    pub(crate) fn save_new_key(&self, credentials: Credentials) -> Result<(), ClusterError> {
         let mut file = self.file.lock();
         if self.removed.is_cancelled() {
             return Err(ClusterError::Stopped);
         }
 
-        let key = credentials.key();
+        // The first id must stay, also if this member has joined with a release that was not told
+        // the earlier ones.
+        let mut former = credentials.former;
+        former.retain(|id| *id != self.first_id());
+        former.insert(0, self.first_id());
+
+        let admission = credentials.admission;
+        let key = admission.key();
         let new = MemberFile {
-            cluster: credentials.certificate.cluster(),
-            certificate: credentials.certificate,
-            masters: credentials.masters,
-            former: credentials.former,
+            cluster: admission.certificate.cluster(),
+            certificate: admission.certificate,
+            masters: admission.masters,
+            former,
             ..file.clone()
         };
         member_file::save_with_key(self.repo.dir(), &new, key.as_ref())?;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::rpc::Admission;
 use crate::base::PeerId;
 use crate::cluster::model::{ClusterId, Token};
 use crate::cluster::state::{admission::Cause, facts::Facts};
@@ -43,6 +44,14 @@ impl MembersRequest {
 pub struct Readmission {
     pub cause: Cause,
     pub token: Token,
+}
+
+/// What a member needs under a key that has replaced others.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Credentials {
+    pub admission: Admission,
+    /// The ids that the cluster had under its earlier keys, the oldest first.
+    pub former: Vec<ClusterId>,
 }
 
 /// The self-description of a node that has the cluster's secret but is not a member.

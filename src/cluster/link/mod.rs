@@ -55,7 +55,7 @@ use crate::store::Repo;
 use elections::Elections;
 use own_addresses::NatAddresses;
 use pipeline::Pipelines;
-use rpc::{Admission, JoinRequest, MAX_ADDRS};
+use rpc::{JoinRequest, MAX_ADDRS};
 
 pub(crate) use rpc::{RpcRequest, RpcResponse, payload, unexpected};
 
@@ -137,7 +137,7 @@ pub struct Link {
     /// Cancelled when this link gives way to one with a new key.
     pub(crate) superseded: CancellationToken,
     /// This member's credentials under a new key, until its services restart with them.
-    pub(crate) new_credentials: Mutex<Option<Admission>>,
+    pub(crate) new_credentials: Mutex<Option<member_messages::Credentials>>,
     /// While this member has no leader: a master of another cluster that answers at its join
     /// addresses.
     pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,

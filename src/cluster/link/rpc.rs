@@ -19,8 +19,8 @@ use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role};
 use crate::cluster::local::member_values::MemberValues;
 use crate::cluster::model::{
-    Certificate, ClusterError, ClusterId, ClusterKey, Fence, MasterInfo, Receipt, SignedSpec,
-    TaskId, TaskRecord, TaskSpec, TaskState, Token,
+    Certificate, ClusterError, ClusterKey, Fence, MasterInfo, Receipt, SignedSpec, TaskId,
+    TaskRecord, TaskSpec, TaskState, Token,
     alerts::Alert,
     cluster_error::WireError,
     reports::{TaskExplanation, TaskOutput},
@@ -439,9 +439,6 @@ pub struct Admission {
     /// Raft's timers, chosen when the cluster was founded.
     #[serde(default)]
     pub timing: Option<Timing>,
-    /// The ids that the cluster had under its earlier keys, the oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) former: Vec<ClusterId>,
 }
 
 impl Admission {
@@ -578,6 +575,13 @@ pub enum RpcResponse {
     /// As [`RpcResponse::Admitted`], to a private cluster: the new member must stop serving
     /// non-members before it gets any content.
     AdmittedPrivately(Box<Admission>),
+    /// As those two, to a cluster whose key was replaced.
+    AdmittedRekeyed {
+        /// The admission, with the cluster's earlier ids.
+        credentials: Box<super::member_messages::Credentials>,
+        /// Whether the cluster is private.
+        is_private: bool,
+    },
 }
 
 /// The error for a response that does not match its request.

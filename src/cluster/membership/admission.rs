@@ -10,6 +10,7 @@ use crate::base::{
 };
 use crate::cluster::link::{
     LOG_TIMEOUT, Link, Master, Response, RpcResponse,
+    member_messages::Credentials,
     rpc::{Admission, JoinRequest, MAX_ADDRS},
     server::read,
 };
@@ -17,7 +18,7 @@ use crate::cluster::model::{
     Certificate, ClusterError, MasterInfo, MemberInfo, Subject, cert::CERTIFICATE_MS,
     cluster_error::REMOVED, refused, storage, token::TokenProof,
 };
-use crate::cluster::state::{Command, FIRST_EPOCH, PRIVACY_LEVEL, Reply};
+use crate::cluster::state::{Command, FIRST_EPOCH, PRIVACY_LEVEL, REKEY_LEVEL, Reply};
 use crate::net::Stream;
 
 /// The message with which a private cluster refuses a release without privacy.
@@ -125,17 +126,24 @@ pub(crate) async fn join(
     info!(%peer, %role, "admitted to the cluster");
     link.note_member(&certificate);
 
-    let admission = Box::new(Admission {
+    let admission = Admission {
         certificate,
         masters: link.masters(),
         cluster_key,
         timing: link.timing,
-        former: link.former.clone(),
-    });
+    };
+    if !link.former.is_empty() && level >= REKEY_LEVEL {
+        let former = link.former.clone();
+        return Ok(RpcResponse::AdmittedRekeyed {
+            credentials: Box::new(Credentials { admission, former }),
+            is_private: must_be_private,
+        });
+    }
+
     Ok(if must_be_private {
-        RpcResponse::AdmittedPrivately(admission)
+        RpcResponse::AdmittedPrivately(Box::new(admission))
     } else {
-        RpcResponse::Admitted(admission)
+        RpcResponse::Admitted(Box::new(admission))
     })
 }
 

@@ -17,7 +17,8 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::{clock::Clock, member_file::MemberFile};
 use crate::cluster::model::{
-    CertError, ClusterError, ClusterKey, MasterInfo, Token, TokenError, clocks::MAX_SKEW_MS,
+    CertError, ClusterError, ClusterId, ClusterKey, MasterInfo, Token, TokenError,
+    clocks::MAX_SKEW_MS,
 };
 use crate::net::{Net, NetError};
 
@@ -40,6 +41,8 @@ pub struct Joined {
     pub admission: Admission,
     /// The cluster's key, for masters only.
     pub key: Option<ClusterKey>,
+    /// The ids that the cluster had under its earlier keys, the oldest first.
+    pub former: Vec<ClusterId>,
     pub is_private: bool,
 }
 
@@ -307,9 +310,13 @@ async fn ask(
 
     let proof = token.prove(&net.local_peer(), &request.storage_id, &nonce);
     frame::write(&mut stream, &proof).await?;
-    let (admission, is_private) = match read_answer(&mut stream, peer).await? {
-        RpcResponse::Admitted(admission) => (admission, false),
-        RpcResponse::AdmittedPrivately(admission) => (admission, true),
+    let (mut admission, former, is_private) = match read_answer(&mut stream, peer).await? {
+        RpcResponse::Admitted(admission) => (*admission, Vec::new(), false),
+        RpcResponse::AdmittedPrivately(admission) => (*admission, Vec::new(), true),
+        RpcResponse::AdmittedRekeyed {
+            credentials,
+            is_private,
+        } => (credentials.admission, credentials.former, is_private),
         _ => return Err(unexpected(peer)),
     };
 
@@ -326,7 +333,6 @@ async fn ask(
         });
     }
 
-    let mut admission = *admission;
     if admission.masters.is_empty() {
         admission.masters.push(MasterInfo {
             peer,
@@ -336,6 +342,7 @@ async fn ask(
     Ok(Attempt::Joined(Box::new(Joined {
         admission,
         key,
+        former,
         is_private,
     })))
 }

@@ -19,6 +19,7 @@ use super::{facts, leechers, tokens};
 use crate::base::{Kind, PeerId, Role, frame, random};
 use crate::cluster::link::{
     Link, Master, REQUEST_TIMEOUT,
+    member_messages::Credentials,
     rpc::{Admission, MAX_CALL_BYTES},
     server::read,
     unexpected,
@@ -45,24 +46,24 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const COOLDOWN: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
-struct Question {
-    certificate: Certificate,
-    storage_id: ByteArray<16>,
+pub(crate) struct Question {
+    pub certificate: Certificate,
+    pub storage_id: ByteArray<16>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Answer {
+pub(crate) enum Answer {
     /// The master has no newer key than the caller, or cannot hand it out yet.
     Unchanged,
-    Replaced(Box<Admission>),
+    Replaced(Box<Credentials>),
     /// The key was replaced, and the caller is no member.
     Removed,
 }
 
 /// Records a new key and retires `secrets`, and returns this master's credentials under that key.
 /// The master must have caught up with the log.
-pub(crate) async fn prepare(link: &Link, secrets: &[Secret]) -> Result<Admission, ClusterError> {
+pub(crate) async fn prepare(link: &Link, secrets: &[Secret]) -> Result<Credentials, ClusterError> {
     let state = link.master("replace the cluster's key")?.raft.state();
     if state.level().map_err(storage)? < REKEY_LEVEL {
         let message = "the key can be replaced once all masters of the cluster are upgraded";
@@ -119,7 +120,7 @@ fn credentials(
     key: &ClusterKey,
     former: Vec<ClusterId>,
     old: &Certificate,
-) -> Result<Admission, ClusterError> {
+) -> Result<Credentials, ClusterError> {
     let peer_key = libp2p::identity::PublicKey::try_decode_protobuf(&old.peer_key);
     let subject = Subject {
         peer_key: peer_key.map_err(|_| unexpected(old.peer))?,
@@ -134,13 +135,13 @@ fn credentials(
         member.is_some_and(|member| member.role == Role::Master)
     });
 
-    Ok(Admission {
+    let admission = Admission {
         certificate: key.certify(subject, link.clock.now_ms()),
         masters,
         cluster_key: (old.role == Role::Master).then(|| ByteBuf::from(key.to_bytes())),
         timing: link.timing,
-        former,
-    })
+    };
+    Ok(Credentials { admission, former })
 }
 
 /// Answers the members that have an old key, on masters. Streams are accepted before the first poll.
@@ -177,7 +178,7 @@ async fn serve_one(link: &Link, mut call: Inbound) -> Result<(), ClusterError> {
     Ok(call.stream.close().await.map_err(frame::FrameError::Io)?)
 }
 
-async fn answer(
+pub(crate) async fn answer(
     link: &Link,
     master: &Master,
     peer: PeerId,
@@ -205,7 +206,7 @@ async fn answer(
     }
 
     let credentials = credentials(link, state, &master.key, former.to_vec(), old)?;
-    link.note_member(&credentials.certificate);
+    link.note_member(&credentials.admission.certificate);
     Ok(Answer::Replaced(Box::new(credentials)))
 }
 
@@ -228,7 +229,7 @@ fn is_listed(link: &Link, state: &State, question: &Question) -> Result<bool, St
 }
 
 /// Returns this member's credentials under a new key, once there is one.
-pub(crate) async fn until_replaced(link: &Link) -> Admission {
+pub(crate) async fn until_replaced(link: &Link) -> Credentials {
     loop {
         link.key_in_doubt.notified().await;
         if link.new_credentials.lock().is_none() && !ask_masters(link).await {
@@ -281,10 +282,10 @@ async fn ask(link: &Link, master: PeerId) -> Result<Answer, ClusterError> {
 }
 
 /// Whether these are valid credentials for the same member of the same cluster.
-fn continue_membership(link: &Link, credentials: &Admission) -> bool {
-    let new = &credentials.certificate;
+fn continue_membership(link: &Link, credentials: &Credentials) -> bool {
+    let new = &credentials.admission.certificate;
     let id = new.cluster();
-    let key = credentials.key().map(|key| key.id());
+    let key = credentials.admission.key().map(|key| key.id());
 
     credentials.former.contains(&link.cluster)
         && new.verify_shown_by(link.peer, &id, new.issued_ms).is_ok()

@@ -15,6 +15,7 @@ mod leechers;
 mod malformed_streams;
 mod manage;
 mod master_lists;
+mod new_key;
 mod old_outputs;
 mod pipeline;
 mod prefetch;
