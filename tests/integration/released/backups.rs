@@ -104,7 +104,8 @@ fn backups_of_a_released_build_restore() {
     for cid in &pins {
         shows(&format!("cluster pin status {cid}"), json!({"complete": 1}));
     }
-    if has_datasets {
+    // The exports of 761b6a5 have the files of versions, but not their records.
+    if mixed.dir.path().join("monday.export/state.bin").exists() {
         shows("dataset log weather", json!({"versions": versions}));
     }
 
