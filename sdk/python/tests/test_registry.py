@@ -65,6 +65,10 @@ def test_diff_and_rm(client, tmp_path):
     with pytest.raises(errors.NotFoundError):
         client.datasets.get("grid")
 
+    assert {version["version"] for version in client.datasets.removed() if version["name"] == "grid"} == {1, 2}
+    assert {version["version"] for version in client.datasets.restore("grid")} == {1, 2}
+    assert client.datasets.get("grid@whole")["version"] == 2
+
 
 def test_a_pull_stays_in_its_folder(client, master, tmp_path):
     link = {"Name": "../../outside", "Hash": {"/": client.add(b"x")["cid"]}, "Tsize": 9}

@@ -58,6 +58,8 @@ class Registry:
     tag = _call(AsyncRegistry.tag)
     diff = _call(AsyncRegistry.diff)
     rm = _call(AsyncRegistry.rm)
+    removed = _call(AsyncRegistry.removed)
+    restore = _call(AsyncRegistry.restore)
 
 
 class IPFSClient(Base):

@@ -10,6 +10,7 @@ from . import _pull, _records
 from ._form import Form, hidden_files_warning
 from ._references import warned
 from ._session import Json, Request, Session, words
+from .errors import IPFSError
 
 
 class AsyncRegistry:
@@ -90,6 +91,19 @@ class AsyncRegistry:
         """Removes `NAME@VERSION`, or `all` versions of a name, and returns them. Only `force` removes one that has an alias."""
         body = {"kind": self._kind, "reference": reference, "all": all, "force": force}
         return list((await self._call(Request("POST /api/v2/registry/rm", body=body)))["removed"])
+
+    async def removed(self) -> list[Json]:
+        """The removed versions, the last removed first. Their files may be gone."""
+        return list((await self._call(Request("GET /api/v2/registry/removed", {"kind": self._kind})))["removed"])
+
+    async def restore(self, reference: str) -> list[Json]:
+        """Brings back `NAME@VERSION`, or all that the last `rm` of a name has removed, and returns those versions."""
+        body = {"kind": self._kind, "reference": reference}
+        reply = await self._call(Request("POST /api/v2/registry/restore", body=body, unlimited=True))
+
+        if reply["failures"]:
+            raise IPFSError("only some versions are back: " + "; ".join(reply["failures"]))
+        return [warned(version) for version in reply["restored"]]
 
     async def _call(self, request: Request) -> Json:
         return warned(await self._session.call(request))
