@@ -99,7 +99,11 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
     );
 
     assert!(cat(&reader, &scan) == data[1]);
-    assert!(reader.ok(&["dag", "export", &scan]) == source.ok(&["dag", "export", &scan]));
+
+    // Other content, since a second read of the same would make that hot too.
+    let archive = add(&source, &content(4, 4096), &["--chunker", "size-65536"]);
+    let export = |node: &Daemon| node.ok(&["dag", "export", &archive]);
+    assert!(export(&reader) == export(&source));
     assert_eq!(stat(&reader, "disk", "blocks"), 0);
     let used: u64 = files_below(&at("cache"))
         .iter()

@@ -44,8 +44,9 @@ impl<K: Hash + Eq, V> List<K, V> {
     }
 }
 
-/// An ARC cache (T1 `recent`, T2 `frequent`, B1 and B2 their ghosts).
-pub(super) struct AdaptiveCache<K: Hash + Eq, V> {
+/// An ARC cache (T1 `recent`, T2 `frequent`, B1 and B2 their ghosts). A ghost keeps a `G` of its
+/// value.
+pub(super) struct AdaptiveCache<K: Hash + Eq, V, G = ()> {
     capacity: u64,
     /// Target size of `recent`, in bytes.
     target: u64,
@@ -53,13 +54,21 @@ pub(super) struct AdaptiveCache<K: Hash + Eq, V> {
     min_target: u64,
     recent: List<K, V>,
     frequent: List<K, V>,
-    recent_ghosts: List<K, ()>,
-    frequent_ghosts: List<K, ()>,
+    recent_ghosts: List<K, G>,
+    frequent_ghosts: List<K, G>,
+    ghost_of: fn(V) -> G,
 }
 
 impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     /// An empty cache of at most `capacity` bytes.
     pub(super) fn new(capacity: u64) -> Self {
+        AdaptiveCache::with_ghosts(capacity, drop)
+    }
+}
+
+impl<K: Hash + Eq, V: Clone, G> AdaptiveCache<K, V, G> {
+    /// As [`AdaptiveCache::new`], and remembers a part of each evicted value.
+    pub(super) fn with_ghosts(capacity: u64, ghost_of: fn(V) -> G) -> Self {
         AdaptiveCache {
             capacity,
             target: 0,
@@ -68,6 +77,7 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
             frequent: List::new(),
             recent_ghosts: List::new(),
             frequent_ghosts: List::new(),
+            ghost_of,
         }
     }
 
@@ -87,6 +97,11 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
             .peek_mut(key)
             .or_else(|| self.frequent.items.peek_mut(key))
             .map(|(value, _)| value)
+    }
+
+    /// What is left of a value that was evicted after one use.
+    pub(super) fn recent_ghost(&self, key: &K) -> Option<&G> {
+        self.recent_ghosts.items.peek(key).map(|(ghost, _)| ghost)
     }
 
     /// Whether a value of this weight can be cached.
@@ -185,11 +200,11 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
                 (&mut self.frequent, &mut self.frequent_ghosts)
             };
 
-            let Some((key, _, weight)) = from.pop_oldest() else {
+            let Some((key, value, weight)) = from.pop_oldest() else {
                 return;
             };
             evicted(&key);
-            ghosts.push(key, (), weight);
+            ghosts.push(key, (self.ghost_of)(value), weight);
         }
     }
 

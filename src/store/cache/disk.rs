@@ -33,7 +33,8 @@ const MAX_RESERVED_BYTES: u64 = 256 << 20;
 
 /// A multihash.
 type Key = Vec<u8>;
-type Entries = AdaptiveCache<Key, Entry>;
+/// A ghost remembers the last reader of its block.
+type Entries = AdaptiveCache<Key, Entry, Option<ReaderId>>;
 
 /// Identifies a request. Its repeated reads of a block count as one use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,7 +237,8 @@ impl Shared {
     /// Indexes the files in the folder, and removes those that do not fit.
     fn load_entries(&self) -> Entries {
         let reserved = MAX_RESERVED_BYTES.min(self.capacity / 8);
-        let mut entries = Entries::new(self.capacity).with_min_recent(reserved);
+        let entries = Entries::with_ghosts(self.capacity, |entry| entry.last_reader);
+        let mut entries = entries.with_min_recent(reserved);
 
         for (key, size) in self.files() {
             if !entries.accepts(weight(size)) {
@@ -328,11 +330,19 @@ impl Shared {
             return self.unlink(&key);
         }
 
+        // A block that was fetched ahead may be evicted before its read, and come again. That is no
+        // second use.
+        let mut entries = self.entries();
+        if last_reader.is_some() && entries.recent_ghost(&key) == Some(&last_reader) {
+            entries.remove(&key);
+        }
+
         let mut evicted = Vec::new();
-        self.entries()
-            .put_evicting(key, Entry { size, last_reader }, weight(size), &mut |old| {
-                evicted.push(old.clone())
-            });
+        entries.put_evicting(key, Entry { size, last_reader }, weight(size), &mut |old| {
+            evicted.push(old.clone())
+        });
+        drop(entries);
+
         self.evictions.fetch_add(evicted.len() as u64, Relaxed);
         evicted.iter().for_each(|old| self.unlink(old));
     }
@@ -354,4 +364,37 @@ fn key(cid: &Cid) -> Key {
 /// The disk space that a block of `size` bytes takes.
 fn weight(size: u32) -> u64 {
     u64::from(size).max(1).next_multiple_of(PAGE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Codec, Hash};
+
+    fn block(number: u32) -> Block {
+        Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec()).unwrap()
+    }
+
+    #[test]
+    fn a_scan_that_fetches_its_blocks_twice_evicts_no_hot_block() {
+        let folder = tempfile::tempdir().unwrap();
+        let cache = DiskCache::open(folder.path().join("cache"), 32 * PAGE_BYTES).unwrap();
+        let is_cached = |number| {
+            let read = cache.0.read(*block(number).cid(), 4, Some(cache.reader()));
+            read.is_some()
+        };
+
+        for hot in 0..8 {
+            cache.0.write(&block(hot), Some(cache.reader()));
+            assert!(is_cached(hot));
+        }
+
+        // The prefetch is a little further ahead of the reader than the cache reaches.
+        let scan = Some(cache.reader());
+        for number in 100..300 {
+            cache.0.write(&block(number + 14), scan);
+            cache.0.write(&block(number), scan);
+        }
+        assert!((0..8).all(is_cached));
+    }
 }
