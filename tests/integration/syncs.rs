@@ -1,11 +1,12 @@
-//! Many small files, blocks, tasks and pins on a slow disk: they share their syncs.
+//! Many small files, blocks, tasks and pins on a slow disk: they share their syncs. An idle daemon
+//! makes none.
 
 use std::{fs, path::PathBuf, process::Child, time::Duration};
 
 use ipfs_kit::base::{Block, Codec, Hash};
 use serde_json::json;
 
-use crate::common::{Cluster, Daemon, FORM, JSON, Start, form, http, loudly, until};
+use crate::common::{Cluster, Daemon, FORM, JSON, Start, form, http, loudly, program, until};
 
 const ITEMS: usize = 96;
 const CLOSING: &[u8] = b"--xyz--\r\n";
@@ -248,4 +249,30 @@ fn dropped_copies_of_pins_share_syncs() {
         (1..ITEMS / 2).contains(&count),
         "{count} syncs for {ITEMS} copies"
     );
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn an_idle_daemon_leaves_the_disk_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
+    add_items(&daemon);
+
+    let log = folder.path().join("writes");
+    let calls = "trace=fsync,fdatasync,sync_file_range,pwrite64";
+    let is_quiet = || {
+        let mut watch = program("timeout");
+        watch.args(["4", "strace", "-f", "-e", calls, "-e", "signal=none", "-o"]);
+        watch.arg(&log).args(["-p", &daemon.child.id().to_string()]);
+
+        let said = watch.output().ok()?.stderr;
+        let log = fs::read_to_string(&log).ok()?;
+        let was_watched = String::from_utf8_lossy(&said).contains("attached");
+        was_watched.then(|| !log.contains('('))
+    };
+
+    if is_quiet().is_none() {
+        return loudly("SKIPPED: strace does not work here");
+    }
+    until("four seconds without a write", || is_quiet().unwrap());
 }

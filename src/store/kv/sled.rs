@@ -10,7 +10,11 @@ use std::{
     ops::Bound,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -25,8 +29,8 @@ use crate::{
     store::{StoreError, files::Lock},
 };
 
-/// Interval of background flushes, in milliseconds.
-const FLUSH_INTERVAL_MS: u64 = 1_000;
+/// How long a lazy commit waits for its flush.
+const FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// Attempts to open a folder that sled has not unlocked yet; they take about two seconds.
 const LOCK_ATTEMPTS: u32 = 110;
 
@@ -37,7 +41,9 @@ const REOPEN_COOLDOWN: Duration = Duration::from_secs(10);
 pub(crate) struct SledKv {
     dir: PathBuf,
     cache_bytes: u64,
-    state: RwLock<SledState>,
+    state: Arc<RwLock<SledState>>,
+    /// Whether a thread is about to flush the lazy commits.
+    is_flush_due: Arc<AtomicBool>,
     // Keeps the repo locked while the folder is open.
     _lock: Option<Arc<Lock>>,
 }
@@ -122,7 +128,8 @@ fn try_open(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
         let db = sled::Config::new()
             .path(dir)
             .cache_capacity(cache_bytes)
-            .flush_every_ms(Some(FLUSH_INTERVAL_MS))
+            // sled's own timer syncs the file even when nothing has changed.
+            .flush_every_ms(None)
             .mode(sled::Mode::LowSpace)
             .open()?;
         // Reads some rows to detect corruption early.
@@ -178,7 +185,8 @@ impl SledKv {
         SledKv {
             dir: dir.into(),
             cache_bytes,
-            state: RwLock::new(state),
+            state: Arc::new(RwLock::new(state)),
+            is_flush_due: Arc::default(),
             _lock: lock,
         }
     }
@@ -203,9 +211,7 @@ impl SledKv {
         };
 
         let mut state = self.state.write();
-        let old = std::mem::replace(&mut *state, SledState::Unavailable(time::now()));
-        // Dropping the database flushes it, which may panic.
-        let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
+        close(&mut state);
 
         let opened = match error {
             Some(SledError::Damaged(reason)) => rebuild(&self.dir, self.cache_bytes, &reason),
@@ -222,6 +228,48 @@ impl SledKv {
             T::default()
         }))
     }
+
+    /// Flushes after [`FLUSH_DELAY`], unless an earlier commit has arranged that.
+    fn flush_soon(&self) {
+        if self.is_flush_due.swap(true, Ordering::AcqRel) {
+            return;
+        }
+
+        let state = Arc::downgrade(&self.state);
+        let is_due = self.is_flush_due.clone();
+        let flusher = thread::Builder::new().name("sled flush".into());
+        if flusher.spawn(move || flush_later(&state, &is_due)).is_err() {
+            // The next commit tries again.
+            self.is_flush_due.store(false, Ordering::Release);
+        }
+    }
+}
+
+fn flush_later(state: &Weak<RwLock<SledState>>, is_due: &AtomicBool) {
+    // Later commits share this flush.
+    #[allow(clippy::disallowed_methods)]
+    thread::sleep(FLUSH_DELAY);
+    is_due.swap(false, Ordering::AcqRel);
+
+    if let Some(state) = state.upgrade()
+        && let SledState::Open(db) = &*state.read()
+    {
+        // sled keeps an error, and returns it to the next caller.
+        let _ = catch_failure(|| db.flush());
+    }
+}
+
+impl Drop for SledKv {
+    /// Closes the database here, and not on a flushing thread that the process may not wait for.
+    fn drop(&mut self) {
+        close(&mut self.state.write());
+    }
+}
+
+fn close(state: &mut SledState) {
+    let old = std::mem::replace(state, SledState::Unavailable(time::now()));
+    // Dropping the database flushes it, which may panic.
+    let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
 }
 
 #[cfg(test)]
@@ -350,6 +398,8 @@ impl Kv for SledKv {
             db.apply_batch(changes)?;
             if durability == Durability::Immediate {
                 db.flush()?;
+            } else if !ops.is_empty() {
+                self.flush_soon();
             }
             Ok(())
         })

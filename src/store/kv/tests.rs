@@ -395,6 +395,27 @@ fn an_interrupted_redb_file_is_recreated_and_a_foreign_one_refused() {
 }
 
 #[test]
+fn lazy_commits_reach_the_sled_folder_while_it_is_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("soft");
+    let kv = SledKv::open(&path, 1 << 20, None);
+
+    for value in [&b"the first value"[..], b"one after a flush"] {
+        kv.commit(one(b"k", value), Durability::Lazy).unwrap();
+
+        let is_written = || {
+            let file = fs::read(path.join("db")).unwrap();
+            file.windows(value.len()).any(|bytes| bytes == value)
+        };
+        let began = crate::base::time::now();
+        while !is_written() {
+            assert!(began.elapsed().as_secs() < 60, "it was never written");
+            std::thread::yield_now();
+        }
+    }
+}
+
+#[test]
 fn a_deleted_sled_folder_is_rebuilt() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("soft");
