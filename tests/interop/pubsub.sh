@@ -19,4 +19,10 @@ start_daemon worker --join "${SWARM_OF[node]}" --token "$(kit node cluster token
 printf 'these are four longer-words\n' >"$SCRATCH/words"
 CID=$(kit worker add -q "$SCRATCH/words")
 check "and reads a result that only a worker has" counts
+
+kit node cluster rekey --confirm >/dev/null 2>&1 || exit 1
+is_refused() { ! submit -kind noop && grep -q "no member of the token's cluster" "$SCRATCH/said"; }
+check "after a new key its token is refused" is_refused
+TOKEN=$(kit node cluster token create --role leecher)
+check "and it joins again with a new one" counts
 verdict "interop pubsub ($MODE)"

@@ -320,12 +320,34 @@ def a_prune_that_is_killed_or_runs_beside_a_backup_harms_none() -> None:
     master.ok("cluster backups verify backups")
 
 
+def a_master_that_is_killed_while_it_saves_a_new_key_continues() -> None:
+    master = found("master", "--private")
+    worker = join(master, "worker")
+    eventually("the cluster can have a new key", lambda: master.json("cluster status")["feature_level"] >= 7)
+
+    # strace ends it as it is about to rename each of these files.
+    for file in ["key.new", "next-key.new", "member.new", "next-key"]:
+        tracer = ["strace", "-fo", "/dev/null", "--inject=/^rename:signal=KILL", "-P", f"{master.repo}/cluster/{file}"]
+        tracing = spawn([*tracer, "-p", str(master.process.pid)], stderr=subprocess.PIPE)
+        assert b"attached" in tracing.stderr.readline()
+        assert master.run("cluster rekey --confirm").returncode != 0
+        assert master.process.wait() == -signal.SIGKILL
+
+        master.start("--swarm", master.swarm)
+        eventually("the worker has the master's key", lambda: worker.run("cluster pin ls").returncode == 0)
+        assert has_file(worker, pin(master, file, 1000), file)
+
+    master.ok("cluster rekey --confirm")
+    assert len(pins(worker)) == 4
+
+
 CHECKS = [
     a_private_cluster_comes_back_on_fewer_new_machines,
     the_same_cluster_comes_back_with_its_state,
     one_pin_or_version_comes_back_into_a_running_cluster,
     damage_is_found_and_healed_by_the_next_backup,
     a_prune_that_is_killed_or_runs_beside_a_backup_harms_none,
+    a_master_that_is_killed_while_it_saves_a_new_key_continues,
 ]
 
 
