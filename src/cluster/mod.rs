@@ -119,8 +119,6 @@ struct Inner {
     founds_itself: AtomicBool,
     /// Set while the services restart with a new key.
     is_switching_key: AtomicBool,
-    /// The static settings of the membership, with the file of secrets.
-    founding: Mutex<Option<FoundingOptions>>,
     /// Whether this node has left a cluster since its start, so that its settings must not make it
     /// join.
     has_left: AtomicBool,
@@ -192,6 +190,7 @@ impl Cluster {
             clock,
             member_values,
             tasks,
+            secret_file: Arc::default(),
         };
         let cluster = Cluster {
             inner: Arc::new(Inner {
@@ -201,7 +200,6 @@ impl Cluster {
                 absence: Mutex::default(),
                 founds_itself: AtomicBool::new(false),
                 is_switching_key: AtomicBool::new(false),
-                founding: Mutex::default(),
                 has_left: AtomicBool::new(false),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),

@@ -45,7 +45,7 @@ impl Cluster {
         self.inner
             .founds_itself
             .store(options.expect.is_some(), Ordering::Relaxed);
-        *self.inner.founding.lock() = Some(options.clone());
+        *self.inner.parts.secret_file.lock() = options.secret_file.clone();
         let founding = Arc::new(Founding::open(
             options,
             parts.net.clone(),

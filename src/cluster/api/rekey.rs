@@ -16,7 +16,7 @@ use crate::base::{
 use crate::cluster::link::{Link, REQUEST_TIMEOUT, member_messages::Credentials, rpc};
 use crate::cluster::local::member_file;
 use crate::cluster::membership::{contacts, rekey};
-use crate::cluster::model::{ClusterId, refused, secret::Secret, storage};
+use crate::cluster::model::{ClusterId, refused, storage};
 use crate::cluster::service::Services;
 use crate::cluster::{Cluster, ClusterError};
 
@@ -48,8 +48,8 @@ impl Cluster {
         Box::pin(async move {
             let link = self.link()?;
             let state = link.master("replace the cluster's key")?.raft.state();
-            let secrets = self.own_secrets()?;
             link.catch_up(REQUEST_TIMEOUT).await?;
+            let secrets = rekey::survey(&link).await?;
             let (leechers, _) = contacts::list(&link).await?;
             let credentials = rekey::prepare(&link, &secrets).await?;
 
@@ -89,11 +89,6 @@ impl Cluster {
                 has_retired_secrets: !secrets.is_empty(),
             })
         })
-    }
-
-    fn own_secrets(&self) -> Result<Vec<Secret>, ClusterError> {
-        let options = self.inner.founding.lock().clone();
-        options.map_or(Ok(Vec::new()), |options| options.secrets())
     }
 
     /// Waits until the services of `old` have been replaced, and returns the new link.

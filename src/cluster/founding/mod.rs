@@ -50,30 +50,32 @@ pub struct FoundingOptions {
     pub place: u64,
 }
 
+/// As [`FoundingOptions::secrets`].
+pub(super) fn secrets_in(file: Option<&Path>) -> Result<Vec<Secret>, ClusterError> {
+    let Some(path) = file else {
+        return Ok(Vec::new());
+    };
+
+    let read = File::open(path).and_then(|mut file| read_secrets(&mut file));
+    read.map_err(|error| {
+        let kind = if error.kind() == io::ErrorKind::NotFound {
+            Kind::Offline
+        } else {
+            Kind::Invalid
+        };
+        let path = path.display();
+        refused(
+            kind,
+            format!("failed to read `cluster.secret_file` {path}: {error}"),
+        )
+    })
+}
+
 impl FoundingOptions {
     /// Reads the secret file. A missing or empty file is an error of the kind `Offline`, since it
     /// may still be written.
     pub fn secrets(&self) -> Result<Vec<Secret>, ClusterError> {
-        let Some(path) = &self.secret_file else {
-            return Ok(Vec::new());
-        };
-
-        File::open(path)
-            .and_then(|mut file| read_secrets(&mut file))
-            .map_err(|error| {
-                let kind = if error.kind() == io::ErrorKind::NotFound {
-                    Kind::Offline
-                } else {
-                    Kind::Invalid
-                };
-                refused(
-                    kind,
-                    format!(
-                        "failed to read `cluster.secret_file` {}: {error}",
-                        path.display()
-                    ),
-                )
-            })
+        secrets_in(self.secret_file.as_deref())
     }
 
     /// The role to join in.

@@ -27,6 +27,8 @@ pub enum MembersRequest {
     Wiped,
     /// To the leader: a problem that may expose the caller's private content.
     PrivacyGap(String),
+    /// Between masters, from feature level 7: the public halves of the called one's cluster secrets.
+    Secrets,
 }
 
 impl MembersRequest {
@@ -34,7 +36,7 @@ impl MembersRequest {
     pub(super) fn needs_1_4(&self) -> bool {
         matches!(
             self,
-            Self::Readmit | Self::Outsider(..) | Self::Wiped | Self::PrivacyGap(_)
+            Self::Readmit | Self::Outsider(..) | Self::Wiped | Self::PrivacyGap(_) | Self::Secrets
         )
     }
 }

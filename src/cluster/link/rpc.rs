@@ -582,6 +582,8 @@ pub enum RpcResponse {
         /// Whether the cluster is private.
         is_private: bool,
     },
+    /// The public halves of a master's cluster secrets.
+    Secrets(Vec<serde_bytes::ByteArray<32>>),
 }
 
 /// The error for a response that does not match its request.

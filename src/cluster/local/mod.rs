@@ -14,8 +14,9 @@ pub mod round_trips;
 pub mod saved_time;
 pub mod seen_leechers;
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::model::timing::Timing;
@@ -43,4 +44,6 @@ pub struct Dependencies {
     pub clock: Clock,
     pub member_values: watch::Sender<MemberValues>,
     pub tasks: Tasks,
+    /// The file with the secrets by which this node joins, and admits others.
+    pub secret_file: Arc<Mutex<Option<PathBuf>>>,
 }

@@ -9,7 +9,7 @@
 //! [`serve`]s only the peers that its state lists, and only once that state has its own key, and so
 //! every removal before it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{AsyncWriteExt, StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -18,15 +18,16 @@ use serde_bytes::{ByteArray, ByteBuf};
 use super::{facts, leechers, tokens};
 use crate::base::{Kind, PeerId, Role, frame, random};
 use crate::cluster::link::{
-    Link, Master, REQUEST_TIMEOUT,
-    member_messages::Credentials,
+    Link, Master, REQUEST_TIMEOUT, RpcRequest,
+    member_messages::{Credentials, MembersRequest},
+    payload,
     rpc::{Admission, MAX_CALL_BYTES},
     server::read,
     unexpected,
 };
 use crate::cluster::local::peer_limits::PeerLimits;
 use crate::cluster::model::{
-    Certificate, ClusterError, ClusterId, ClusterKey, Subject, refused, secret::Secret, storage,
+    Certificate, ClusterError, ClusterId, ClusterKey, Subject, refused, storage,
 };
 use crate::cluster::raft::State;
 use crate::cluster::state::{
@@ -61,17 +62,61 @@ pub(crate) enum Answer {
     Removed,
 }
 
-/// Records a new key and retires `secrets`, and returns this master's credentials under that key.
-/// The master must have caught up with the log.
-pub(crate) async fn prepare(link: &Link, secrets: &[Secret]) -> Result<Credentials, ClusterError> {
+/// The public halves of cluster secrets.
+type Secrets = BTreeSet<ByteArray<32>>;
+
+/// Checks that the key can be replaced, and returns the secrets of all masters: one that stayed
+/// valid could admit a removed master again. This master must have caught up with the log.
+pub(crate) async fn survey(link: &Link) -> Result<Secrets, ClusterError> {
     let state = link.master("replace the cluster's key")?.raft.state();
     if state.level().map_err(storage)? < REKEY_LEVEL {
         let message = "the key can be replaced once all masters of the cluster are upgraded";
         return Err(refused(Kind::Conflict, message));
     }
-    if secrets.is_empty() {
-        check_no_master_has_a_secret(link).await?;
+
+    let all_facts = facts::list(link).await?;
+    let mut masters = state.members().map_err(storage)?;
+    masters.retain(|member| member.role == Role::Master);
+
+    let mut secrets = Secrets::new();
+    for master in masters {
+        let facts = all_facts.get(&master.peer);
+        let has_secret = facts.map(|facts| facts.place.is_some());
+        let cause = match secrets_of(link, master.peer).await {
+            Ok(found) if found.is_empty() && has_secret == Some(true) => {
+                "it is still starting".to_owned()
+            }
+            Ok(found) => {
+                secrets.extend(found);
+                continue;
+            }
+            Err(_) if has_secret == Some(false) => continue,
+            Err(error) => error.to_string(),
+        };
+
+        let name = facts.map_or_else(|| master.peer.to_string(), |facts| facts.name.clone());
+        let message = format!(
+            "the key is unchanged, because the cluster secrets of {name} cannot be retired: \
+             {cause}; try again once that master works, or remove it first"
+        );
+        return Err(refused(Kind::Conflict, message));
     }
+    Ok(secrets)
+}
+
+async fn secrets_of(link: &Link, master: PeerId) -> Result<Vec<ByteArray<32>>, ClusterError> {
+    let request = RpcRequest::Members(MembersRequest::Secrets);
+    let response = if master == link.peer {
+        link.call_any_master(request, CALL_TIMEOUT).await?
+    } else {
+        link.call_member(master, request, CALL_TIMEOUT).await?
+    };
+    payload!(link, Secrets, response)
+}
+
+/// Records a new key and retires `secrets`, and returns this master's credentials under that key.
+pub(crate) async fn prepare(link: &Link, secrets: &Secrets) -> Result<Credentials, ClusterError> {
+    let state = link.master("replace the cluster's key")?.raft.state();
 
     // They stop working anyway, and must not be listed as valid.
     tokens::revoke_all(link).await?;
@@ -84,9 +129,9 @@ pub(crate) async fn prepare(link: &Link, secrets: &[Secret]) -> Result<Credentia
                 history.ids.push(id);
             }
         }
-        for secret in secrets.iter().map(|secret| ByteArray::new(secret.public())) {
-            if !history.retired_secrets.contains(&secret) {
-                history.retired_secrets.push(secret);
+        for secret in secrets {
+            if !history.retired_secrets.contains(secret) {
+                history.retired_secrets.push(*secret);
             }
         }
         Ok(history.before(key.id()).to_vec())
@@ -96,21 +141,6 @@ pub(crate) async fn prepare(link: &Link, secrets: &[Secret]) -> Result<Credentia
     // This master can answer the others only with that row in its own state.
     link.catch_up(REQUEST_TIMEOUT).await?;
     credentials(link, state, &key, former, &link.certificate())
-}
-
-/// A secret that stayed valid would admit a removed master again, with the new key.
-async fn check_no_master_has_a_secret(link: &Link) -> Result<(), ClusterError> {
-    for (peer, facts) in facts::list(link).await? {
-        if facts.role == Some(Role::Master) && facts.place.is_some() && peer != link.peer {
-            let message = format!(
-                "{} admits nodes by a cluster secret, which this master does not know and so \
-                 cannot retire; run the command there",
-                facts.name
-            );
-            return Err(refused(Kind::Conflict, message));
-        }
-    }
-    Ok(())
 }
 
 /// The successor of a member's certificate, and for a master the key.

@@ -1,9 +1,11 @@
 //! Passes each request to its feature; workers and leechers redirect most requests to the masters.
 
 use futures::{FutureExt, future::BoxFuture};
+use serde_bytes::ByteArray;
 
 use super::Services;
 use crate::base::{HasKind, Kind, PeerId, Role};
+use crate::cluster::founding::secrets_in;
 use crate::cluster::health::{Monitor, status::status};
 use crate::cluster::link::{
     Handler, LOG_TIMEOUT, Response, RpcRequest, RpcResponse,
@@ -172,6 +174,12 @@ impl Services {
                 pins::space::answer(&self.replicator, tracker, from, request)
                     .boxed()
                     .await
+            }
+            RpcRequest::Members(MembersRequest::Secrets) => {
+                from.require(Role::Master)?;
+                let secrets = secrets_in(self.secret_file.lock().as_deref())?;
+                let halves = secrets.iter().map(|it| ByteArray::new(it.public()));
+                Ok(RpcResponse::Secrets(halves.collect()))
             }
             RpcRequest::Elected(leader) => {
                 from.require(Role::Master)?;

@@ -4,11 +4,13 @@
 mod dispatch;
 
 use std::{
+    path::PathBuf,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::{
@@ -56,6 +58,7 @@ pub struct Services {
     pub leaving: AtomicBool,
     /// Limits the connections that this member makes because another has asked for an introduction.
     meetings: Arc<PeerLimits>,
+    secret_file: Arc<Mutex<Option<PathBuf>>>,
 }
 
 impl Services {
@@ -96,6 +99,7 @@ impl Services {
             leaving: AtomicBool::new(false),
             jobs: Default::default(),
             meetings: introduction::inbound_limits(),
+            secret_file: parts.secret_file.clone(),
         });
 
         link.handler

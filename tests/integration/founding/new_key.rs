@@ -122,6 +122,42 @@ fn after_a_new_key_a_removed_masters_repo_reads_nothing_and_admits_no_one() {
 
 #[test]
 #[ignore = "slow; .ci/run long runs it"]
+fn a_new_key_retires_the_secrets_of_every_master() {
+    // A rotation has got halfway: only two masters have the second secret.
+    let site = Site::new(3);
+    let first = fs::read_to_string(site.path("master")).unwrap();
+    fs::write(site.path("both"), first + &site.secret("second", &[])).unwrap();
+    let start = |(n, secret)| Process::spawn(&mut site.command(n, secret, &["master"]));
+    let mut masters = Vec::from_iter([(0, "master"), (1, "both"), (2, "both")].map(start));
+    let old_id = one_cluster(&masters);
+    masters[0].status(|status| status["feature_level"].as_u64() >= Some(7));
+    masters[2].peer();
+
+    masters.pop().unwrap().kill();
+    let refusal = eventually("a refusal by a cluster that has a leader", || {
+        let refusal = stderr_of(masters[0].run(&["cluster", "rekey", "--confirm"]));
+        refusal.contains("the key is unchanged").then_some(refusal)
+    });
+    assert!(refusal.contains("secrets of node-2"), "{refusal}");
+    assert_eq!(json(&masters[0], "cluster status")["cluster"], old_id);
+
+    masters[0].until(&["cluster", "remove", "node-2", "--force"], |_| true);
+    ok(&masters[0], "cluster rekey --confirm");
+
+    let join_second_master = |n| {
+        let mut command = site.command(n, "second", &["worker"]);
+        command.env_remove("IPFS_KIT_CLUSTER_EXPECT");
+        Process::spawn(command.env("IPFS_KIT_CLUSTER_JOIN", site.address(1)))
+    };
+    join_second_master(3).waits("has retired the secret");
+
+    // That master does admit by a secret that is newer than the key.
+    fs::write(site.path("both"), site.secret("second", &[])).unwrap();
+    join_second_master(4).status(|status| status["leader"].is_string());
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
 fn waiting_clients_delay_no_master_and_get_their_results() {
     let site = Site::new(3);
     let mut all = site.start_masters();

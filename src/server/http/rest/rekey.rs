@@ -8,7 +8,7 @@ use crate::{base::PeerId, http::HttpError, node::Node};
 
 const OLD_BACKUPS: &str = "join tokens have ended, and earlier backups would bring the old key \
     back; make a new backup";
-const SECRET_RETIRED: &str = "this master's cluster secret admits no node any more; create another \
+const SECRET_RETIRED: &str = "the masters' cluster secrets admit no node any more; create another \
     with `ipfs-kit cluster secret`, and give it to all members";
 
 /// The cluster after its key was replaced.
