@@ -15,6 +15,16 @@ use super::{
 };
 use crate::{base::Kind, store::StoreError};
 
+/// The remedies of a tier, and what they are for other callers.
+const WORDING: [(&str, &str); 3] = [
+    ("the tier's ", "the "),
+    ("repeat `ipfs-kit tier add` with", "pass"),
+    (
+        "repeat `ipfs-kit tier add` to turn them on",
+        "use a bucket without it",
+    ),
+];
+
 /// Where a bucket is, and how to reach it.
 pub struct BucketAddress {
     /// `s3://BUCKET` or `s3://BUCKET/PREFIX`.
@@ -119,7 +129,8 @@ impl BucketFolder {
         } else if failure::lacks_credentials(error) && credentials::are_unset() {
             format!("needs an access key; set {KEY_ID} and {SECRET}, or AWS_PROFILE")
         } else {
-            reason.replace("the tier's ", "the ")
+            let in_own_words = |reason: String, (old, new)| reason.replace(old, new);
+            WORDING.into_iter().fold(reason, in_own_words)
         };
         StoreError::tier(kind, format!("{} {reason}", self.url))
     }

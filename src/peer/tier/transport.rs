@@ -24,11 +24,18 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{TierOptions, options::is_word};
-use crate::web::{Body, Client, ClientOptions};
+use crate::{
+    base::time,
+    web::{Body, Client, ClientOptions},
+};
 
 pub(super) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// How long a server may neither take nor send a byte.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A proxy or a tunnel may buffer this much of an upload, and pass it on unseen at this many bytes
+/// a second.
+const BUFFERED_BYTES: u64 = 8 << 20;
+const SLOWEST_RATE: u64 = 48 << 10;
 /// The longest body of an error.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 /// The longest body of any other response.
@@ -58,6 +65,8 @@ pub(super) struct Transport {
     pub region: Option<String>,
     /// Set when a deletion leaves an old version.
     pub versioned: Arc<AtomicBool>,
+    /// Set from the timeout of an upload until another is fast. Uploads then wait for buffers.
+    pub may_be_buffered: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for Transport {
@@ -115,6 +124,7 @@ impl Transport {
             requests: Arc::default(),
             region: None,
             versioned: Arc::default(),
+            may_be_buffered: Arc::default(),
         })
     }
 
@@ -160,10 +170,19 @@ impl Transport {
 
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
+        let bytes = request.body().content_length();
         if !request.method().is_safe() {
-            let bytes = request.body().content_length();
             request.headers_mut().insert(CONTENT_LENGTH, bytes.into());
         }
+
+        let began = time::now();
+        let drain_time = Duration::from_secs(BUFFERED_BYTES.min(bytes as u64) / SLOWEST_RATE);
+        let is_large = !drain_time.is_zero();
+        let idle_timeout = if self.may_be_buffered.load(Ordering::Relaxed) {
+            IDLE_TIMEOUT + drain_time
+        } else {
+            IDLE_TIMEOUT
+        };
 
         let progress = Arc::new(Notify::new());
         let sent = progress.clone();
@@ -178,11 +197,17 @@ impl Transport {
         let response = loop {
             tokio::select! {
                 response = &mut sending => break response.map_err(transient)?,
-                sent = tokio::time::timeout(IDLE_TIMEOUT, progress.notified()) => {
-                    sent.map_err(|_| idle_error())?;
+                sent = tokio::time::timeout(idle_timeout, progress.notified()) => {
+                    if sent.is_err() {
+                        self.may_be_buffered.fetch_or(is_large, Ordering::Relaxed);
+                        return Err(idle_error(idle_timeout));
+                    }
                 }
             }
         };
+        if drain_time > IDLE_TIMEOUT && began.elapsed() < IDLE_TIMEOUT / 4 {
+            self.may_be_buffered.store(false, Ordering::Relaxed);
+        }
 
         let limit = if response.status().is_success() {
             MAX_BODY_BYTES
@@ -210,7 +235,7 @@ fn limit_body(body: Body, limit: usize) -> HttpResponseBody {
         |(mut pieces, remaining)| async move {
             let Some(piece) = tokio::time::timeout(IDLE_TIMEOUT, pieces.next())
                 .await
-                .map_err(|_| idle_error())?
+                .map_err(|_| idle_error(IDLE_TIMEOUT))?
             else {
                 return Ok::<_, HttpError>(None);
             };
@@ -234,9 +259,9 @@ fn transient(error: impl Into<Box<dyn Error + Send + Sync>>) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Request, error.into())
 }
 
-fn idle_error() -> HttpError {
+fn idle_error(timeout: Duration) -> HttpError {
     transient(format!(
         "timed out after {}s without a response",
-        IDLE_TIMEOUT.as_secs()
+        timeout.as_secs()
     ))
 }
