@@ -70,7 +70,8 @@ pub async fn run(args: GcArgs, client: &Client, context: &Context) -> Result<(),
     let lines = Vec::from_iter(collected.chain(garbage.iter().map(garbage_line)));
     context.show(&output, || names.annotate(&lines.join("\n")))?;
 
-    let keepers = names.annotate(&reply.keep_forgotten.join(", "));
+    let keepers = reply.keep_forgotten.iter().map(|peer| names.annotate(peer));
+    let keepers = Vec::from_iter(keepers).join(", ");
     if !reply.failed.is_empty() {
         return Err(failure(&args, reply, lines.len(), &names));
     }

@@ -129,7 +129,9 @@ impl Registry {
         removal: &Removal,
     ) -> Result<Version> {
         let _manifest = self.content.hold(removal.id).await?;
-        let (content, record) = self.read_manifest(removal.id).await?;
+        let Some((content, record)) = self.read_manifest(removal.id).await? else {
+            return Err(manifest_is_gone(collection, name, removal));
+        };
         let size = record.size.unwrap_or(0);
 
         let draft = Draft {
@@ -176,8 +178,8 @@ impl Registry {
         Ok(version)
     }
 
-    /// The CID of a version's files, and its record.
-    async fn read_manifest(&self, id: Cid) -> Result<(Cid, Record)> {
+    /// The CID of a version's files, and its record; `None` if no node sends the manifest.
+    async fn read_manifest(&self, id: Cid) -> Result<Option<(Cid, Record)>> {
         let content = self.content_for_push()?;
         let hasty = content.with_timeout(MANIFEST_TIMEOUT);
 
@@ -185,11 +187,7 @@ impl Registry {
             Err(error)
                 if matches!(error.kind(), Kind::NotFound | Kind::Timeout | Kind::Offline) =>
             {
-                return Err(RegistryError::NotFound(
-                    "its files are deleted, or only on a member that is down; a backup may have \
-                     them"
-                        .into(),
-                ));
+                return Ok(None);
             }
             manifest => manifest?,
         };
@@ -198,6 +196,19 @@ impl Registry {
         let (root, mut record) = records::from_manifest(&manifest).ok_or_else(unreadable)?;
         record.size = content.node_stat(&root.into()).await?.cumulative_size;
         record.check()?;
-        Ok((root, record))
+        Ok(Some((root, record)))
     }
+}
+
+fn manifest_is_gone(collection: Collection, name: &str, removal: &Removal) -> RegistryError {
+    let mut message =
+        "it is deleted, or only on a member that is down; a backup may have it".to_owned();
+    if let Some(was) = &removal.was {
+        message += &format!(
+            ". If another pin or version has kept its files, `ipfs-kit {collection} push {name} {}` \
+             makes them a new version",
+            was.content
+        );
+    }
+    RegistryError::NotFound(message)
 }

@@ -70,7 +70,8 @@ fn a_restore_undoes_one_removal_moves_no_alias_and_needs_the_files() {
 
     node.ok(&["repo", "gc"]);
     let error = node.fails_line("model restore net@1");
-    assert!(error.contains("files are deleted"), "{error}");
+    assert!(error.contains("it is deleted"), "{error}");
+    assert!(error.contains("`ipfs-kit model push net Qm"), "{error}");
     assert_eq!(log(&node).as_array().unwrap().len(), 1);
 
     let output = node.run(&["repo", "import", export.to_str().unwrap()]);
