@@ -7,13 +7,19 @@ use bytes::Bytes;
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{BackupError, Result, SecretKey, Storage, blocking, encryption, storage::UNFINISHED};
+use super::{
+    BackupError, Result, SecretKey, Storage, blocking, encryption,
+    manifest::{BACKUPS, id_in, is_manifest},
+    storage::UNFINISHED,
+};
 use crate::base::{Kind, cbor};
 
 /// The document that marks a destination, and by which a wrong key is noticed.
 pub(super) const MARK: &str = "ipfs-kit-backups";
 const FORMAT: u32 = 1;
 const MAX_DOCUMENT_BYTES: usize = 1 << 30;
+/// How many documents are tried in place of a lost mark.
+const SAMPLED_DOCUMENTS: usize = 8;
 
 #[derive(Serialize, Deserialize)]
 struct Mark {
@@ -71,7 +77,8 @@ impl Destination {
         Ok(self)
     }
 
-    /// Fails if there is a mark that this build and key cannot read.
+    /// Fails if there is a mark that this build and key cannot read. Where both of its copies are
+    /// lost, the documents of backups stand for it.
     async fn has_mark(&self) -> Result<bool> {
         if let Some(Mark { format }) = self.get_either(MARK).await? {
             if format > FORMAT {
@@ -82,6 +89,12 @@ impl Destination {
 
         let mut found = Vec::new();
         for name in copies_of(MARK) {
+            found.extend(self.storage.get(&name, None).await?);
+        }
+        for name in self.some_documents().await? {
+            if self.get_intact(&name).await?.is_some() {
+                return Ok(true);
+            }
             found.extend(self.storage.get(&name, None).await?);
         }
         if found.is_empty() {
@@ -96,6 +109,27 @@ impl Destination {
             (false, None) => "has a damaged mark; copy `ipfs-kit-backups.a` from a new destination",
         };
         Err(self.refusal(Kind::Denied, problem))
+    }
+
+    /// The names of a few manifests' copies.
+    async fn some_documents(&self) -> Result<Vec<String>> {
+        if !self.storage.list("").await?.contains_key(BACKUPS) {
+            return Ok(Vec::new());
+        }
+
+        let objects = self.storage.list(BACKUPS).await?.into_keys();
+        let manifests = objects.filter(|object| id_in(object).is_some() && is_manifest(object));
+        let names = manifests.map(|object| format!("{BACKUPS}/{object}"));
+        Ok(names.take(SAMPLED_DOCUMENTS).collect())
+    }
+
+    /// As [`Destination::check_copies`] for the mark, which can also be made anew.
+    pub(super) async fn check_mark(&self, may_write: bool) -> Result<Copies> {
+        let copies = self.check_copies(MARK, may_write).await?;
+        if copies == Copies::Lost && may_write {
+            self.put_twice(MARK, &Mark { format: FORMAT }).await?;
+        }
+        Ok(copies)
     }
 
     pub(super) fn refusal(&self, kind: Kind, problem: &str) -> BackupError {

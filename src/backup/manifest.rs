@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{BackupError, Contents, Destination, Result, blocking};
 use crate::{
-    base::{Cid, Kind, random},
+    base::{Cid, HasKind, Kind, cbor, random},
     cluster::backup::SavedState,
+    metadata::Metadata,
+    store::Repo,
 };
 
 pub(super) const BACKUPS: &str = "backups";
@@ -160,6 +162,21 @@ impl Backup {
             file.extend_from_slice(&bytes);
         }
         Ok(file)
+    }
+
+    /// Stores its metadata records in a repo without a daemon, as they were signed.
+    pub async fn import_records(&self, destination: &Destination, repo: &Repo) -> Result<()> {
+        let metadata = Metadata::new(repo.clone());
+        for piece in 0..self.manifest.record_pieces {
+            let pages: Vec<Bytes> = require(destination, &records_name(&self.id, piece)).await?;
+            for page in pages {
+                let page = cbor::from_slice(&page, page.len())
+                    .map_err(|error| BackupError::new(Kind::Corrupt, error.to_string()))?;
+                let imported = metadata.import_page(page).await;
+                imported.map_err(|error| BackupError::new(error.kind(), error.to_string()))?;
+            }
+        }
+        Ok(())
     }
 
     pub async fn contents(&self, destination: &Destination) -> Result<Contents> {

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, HashSet},
     mem,
+    pin::pin,
     time::Duration,
 };
 
@@ -14,7 +15,7 @@ use serde::Serialize;
 
 use super::{
     BackupError, Contents, Destination, Observer, Result, blocking,
-    destination::{MARK, copies_of},
+    destination::copies_of,
     index::{FaultKind, Index},
     lock::Lock,
     manifest::{BACKUPS, Manifest, manifest_name, records_name, state_name},
@@ -27,7 +28,7 @@ use crate::{
         replication::Pool,
     },
     dag::car::{CarReader, Item},
-    http::{Client, ClientError},
+    http::{Client, ClientError, rest::cluster::AlertsReply},
     node::backup::{BackupCall, SavedRecords, WantedBlocks},
 };
 
@@ -76,11 +77,13 @@ struct Run<'a> {
     number: u64,
 }
 
-/// Adds a backup of the cluster of which `client` reaches a master.
+/// Adds a backup of the cluster of which `client` reaches a master. When `stop` ends first, it
+/// gives up its lock and its holds, and fails.
 pub async fn save(
     client: &Client,
     destination: &Destination,
     observer: &dyn Observer,
+    stop: impl Future<Output = ()>,
 ) -> Result<Saved> {
     let run = Run {
         client,
@@ -89,8 +92,23 @@ pub async fn save(
         number: random::u64(),
     };
 
-    let lock = Lock::shared(destination, observer).await?;
-    let saved = lock.around(Box::pin(run.save(&lock))).await;
+    let mut stopped = pin!(async {
+        stop.await;
+        let message = "the backup was interrupted, and continues if you repeat it";
+        BackupError::new(Kind::Conflict, message)
+    });
+
+    let lock = tokio::select! {
+        lock = Lock::shared(destination, observer) => lock?,
+        error = &mut stopped => return Err(error),
+    };
+    let saving = async {
+        tokio::select! {
+            saved = Box::pin(run.save(&lock)) => saved,
+            error = stopped => Err(error),
+        }
+    };
+    let saved = lock.around(saving).await;
 
     let age = match &saved {
         Ok((saved, began)) if saved.incomplete.is_empty() => Some(time::since_boot() - *began),
@@ -150,6 +168,7 @@ impl Run<'_> {
         incomplete.retain(|root| index.size_of(root).is_none());
         saved.bytes = index.bytes_of(&index.reached_from(&roots));
         saved.left_out = left_out(&state);
+        saved.left_out.extend(self.forgotten_pins().await);
 
         let cluster = state.configuration.cluster.to_string();
         let contents = Contents::of(state)?;
@@ -188,7 +207,7 @@ impl Run<'_> {
     /// Gives the documents of earlier backups their second copy again, where the listing lacks it.
     async fn replace_lost_copies(&self) -> Result<()> {
         let Run { destination, .. } = self;
-        destination.check_copies(MARK, true).await?;
+        destination.check_mark(true).await?;
 
         let sizes = destination.storage.list(BACKUPS).await?;
         let size_of = |copy: String| sizes.get(&copy[BACKUPS.len() + 1..]).copied();
@@ -201,6 +220,20 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A line for [`Saved::left_out`] if members have copies that the state does not list.
+    async fn forgotten_pins(&self) -> Option<String> {
+        let asking = self.client.get_json("/api/v1/cluster/alerts", &[]);
+        let AlertsReply { alerts, .. } = match asking.await {
+            Ok(reply) => reply,
+            Err(error) => return Some(format!("any pins that the masters forgot; {error}")),
+        };
+
+        let line = "the pins that the masters forgot, of which the members may have the only \
+            copies; run `ipfs-kit cluster pin restore --forgotten`, and back up again";
+        let has_some = alerts.iter().any(|alert| alert.name == "pins-forgotten");
+        has_some.then(|| line.into())
     }
 
     async fn call(&self, call: &BackupCall) -> Result<Vec<u8>> {
@@ -473,7 +506,8 @@ fn malformed(error: impl ToString) -> BackupError {
 
 fn left_out(state: &SavedState) -> Vec<String> {
     let mut left_out = vec![
-        "each member's own pins, files tree, keys, names and settings; see `ipfs-kit repo export`"
+        "each member's own pins, files tree, keys, names, settings and tokens; see \
+         `ipfs-kit repo export`"
             .into(),
     ];
     if state.task_results > 0 {

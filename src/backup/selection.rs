@@ -35,6 +35,8 @@ pub struct HoldLine {
     pub owner: Option<String>,
     /// An alias of the version
     pub aliases: Vec<String>,
+    /// Whether the cluster has sent every block; `verify` finds later damage
+    pub complete: bool,
 }
 
 impl HoldLine {
@@ -44,6 +46,7 @@ impl HoldLine {
             name: pin.name.clone(),
             owner: Some(pin.id.owner.clone()).filter(|owner| !owner.is_empty()),
             aliases: Vec::new(),
+            complete: true,
         }
     }
 
@@ -53,6 +56,7 @@ impl HoldLine {
             name: Some(version.reference.clone()),
             owner: None,
             aliases: version.aliases.clone(),
+            complete: true,
         }
     }
 
@@ -61,6 +65,7 @@ impl HoldLine {
         words.extend(self.name.clone());
         words.extend(self.aliases.iter().map(|alias| format!("@{alias}")));
         words.extend(self.owner.iter().map(|owner| format!("(owner {owner})")));
+        words.extend((!self.complete).then(|| "(incomplete)".into()));
         words.join(" ")
     }
 }
@@ -92,11 +97,17 @@ impl Contents {
         (self.pins.len(), self.versions().count())
     }
 
-    pub fn lines(&self) -> Vec<HoldLine> {
+    /// All pins and versions; `incomplete` are the roots that lack blocks.
+    pub fn lines(&self, incomplete: &[Cid]) -> Vec<HoldLine> {
+        let incomplete: HashSet<String> = incomplete.iter().map(Cid::to_string).collect();
         let versions = self.versions().map(HoldLine::of_version);
-        versions
-            .chain(self.pins.iter().map(HoldLine::of_pin))
-            .collect()
+        let lines = versions.chain(self.pins.iter().map(HoldLine::of_pin));
+
+        let mark = |line: HoldLine| HoldLine {
+            complete: !incomplete.contains(&line.cid),
+            ..line
+        };
+        lines.map(mark).collect()
     }
 
     /// A line for each pin and version that has one of these roots.

@@ -84,7 +84,11 @@ async fn on_file<T: Send + 'static>(
 ) -> Result<T> {
     let working = blocking(move || {
         work(&path).map_err(|error| {
-            let message = format!("failed to {verb} {}: {error}", path.display());
+            let mut message = format!("failed to {verb} {}: {error}", path.display());
+            if error.kind() == io::ErrorKind::StorageFull {
+                message += "; make room, as with `ipfs-kit cluster backups prune`, and repeat the \
+                    command";
+            }
             BackupError::new(HasKind::kind(&error), message)
         })
     });

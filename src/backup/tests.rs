@@ -212,6 +212,26 @@ async fn every_other_object_is_reported_and_made_again() {
 }
 
 #[tokio::test]
+async fn backups_stand_for_a_mark_that_is_lost() {
+    let key = classic_key();
+    let shelf = Shelf::new(key.clone()).await;
+    let root = leaf(1, 100);
+    shelf.pack(&[&root]).await;
+    shelf.backup("one", &root, true).await;
+    for copy in destination::copies_of(destination::MARK) {
+        fs::remove_file(shelf.path(&copy)).unwrap();
+    }
+
+    let open = |key| Shelf::at(shelf.folder.path().into(), key).open_or_create();
+    let refusal = open(classic_key()).await.err().unwrap().to_string();
+    assert!(refusal.contains("another key"), "{refusal}");
+
+    open(key).await.unwrap();
+    assert_eq!(shelf.verify().await.damaged.len(), 2);
+    assert!(shelf.verify().await.damaged.is_empty());
+}
+
+#[tokio::test]
 async fn a_prune_keeps_the_last_backups_and_the_last_complete_one_of_each_cluster() {
     let shelf = Shelf::new(None).await;
     let [old, shared, whole, other, absent] = [1, 2, 3, 4, 5].map(|number| leaf(number, 50_000));

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{
     Backup, Destination, Observer, Result,
-    destination::{Copies, MARK},
+    destination::{Copies, MARK, copies_of},
     index::{Depth, Fault, FaultKind, Index, Load},
     lock::Lock,
     pack::{PackIndex, index_name},
@@ -75,7 +75,12 @@ async fn check(
         verified.incomplete.push(loss);
     }
 
-    if let Copies::Lacks(copy) = destination.check_copies(MARK, may_write).await? {
+    let lost_marks = match destination.check_mark(may_write).await? {
+        Copies::Intact => Vec::new(),
+        Copies::Lacks(copy) => vec![copy],
+        Copies::Lost => copies_of(MARK).into(),
+    };
+    for copy in lost_marks {
         verified
             .damaged
             .push(format!("{copy} is missing or damaged"));

@@ -11,10 +11,12 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
 from garage import MIB, Garage, Node, eventually, installed, random_file, request, scope, spawn
+from s3_mocks import Exchange, Mock
 from s3_servers import Front
 from tier_steps import passes
 
@@ -87,6 +89,10 @@ def begin(node: Node, line: str) -> subprocess.Popen[bytes]:
 
 def is_healthy(node: Node) -> bool:
     return node.run("cluster status --check").returncode == 0
+
+
+def puts_pack(exchange: Exchange) -> bool:
+    return exchange.command == "PUT" and "/packs/" in exchange.path
 
 
 def kill_after_two_packs(node: Node, line: str, prefix: str) -> None:
@@ -206,6 +212,7 @@ def the_same_cluster_comes_back_with_its_state() -> None:
     workers = [join(master, f"worker{number}", storage_max="24MiB") for number in range(3)]
     cid = pin(workers[0], "file", MIB)
     master.ok(f"dataset push set {folder_of('files', 26, MIB)}")
+    master.ok(f"meta put {cid} --title Minutes")
     master.ok("cluster backup --with-content backups")
     cluster = master.json("cluster status")["cluster"]
     lost = " ".join(worker.ready.id for worker in workers)
@@ -215,11 +222,65 @@ def the_same_cluster_comes_back_with_its_state() -> None:
     master.ok("cluster restore backups")
     master.start().ok(f"cluster remove {lost} --force")
     workers = [join(master, f"new{number}", storage_max="24MiB") for number in range(3)]
+
+    # The nightly timer does not wait for the second step.
+    master.ok("cluster backup --with-content backups")
     master.ok("cluster restore --with-content backups")
 
+    eventually("a worker has the record", lambda: b"Minutes" in workers[2].run(f"meta get {cid}").stdout)
+    assert [number for _, number, _ in history(master, "set")[0]] == [1]
     assert master.json("cluster status")["cluster"] == cluster
     assert has_file(workers[0], cid, "file") and has_version(workers[1], "set@1", "files")
     eventually("the cluster is healthy", lambda: is_healthy(master))
+
+
+def a_backup_names_the_pins_that_the_masters_forgot() -> None:
+    master = found("master")
+    master.ok("cluster config set pins.target_copies 1")
+    worker = join(master, "worker")
+    master.ok("cluster backup --with-content backups")
+    pin(worker, "later", 1000)
+    destroy(master)
+    worker.stop()
+
+    master = Node("new")
+    master.ok("cluster restore backups")
+    token = master.start().json("cluster token create --role worker")["token"]
+    worker.start("--join", master.swarm, "--token", token)
+    eventually("the worker has reported its copy", lambda: b"pins-forgotten" in master.run("cluster alerts --format json").stdout)
+    assert "left out: the pins that the masters forgot" in master.ok("cluster backup --with-content backups")
+
+
+def an_interrupted_backup_leaves_no_hold_and_no_lock() -> None:
+    master = found("master")
+    master.ok(f"dataset push set {folder_of('files', 2, 1000)}")
+    before = pins(master)
+
+    mock = Mock(S3)
+    stalled = mock.intercept(puts_pack, Exchange.stall)
+    process = begin(master, f"cluster backup --with-content s3://bucket/interrupted --unencrypted --endpoint {mock.endpoint} --region garage")
+    eventually("a pack is being written", lambda: stalled)
+    assert master.json("cluster pin ls --owner backup:*")["pins"] and pins(master) == before
+
+    process.terminate()
+    assert b"continues if you repeat it" in process.communicate()[1] and process.returncode == 1
+    assert not master.json("cluster pin ls --owner backup:*")["pins"] and not S3.objects("interrupted/locks", "")
+    master.fails(f"cluster backups ls s3://bucket/interrupted --endpoint {S3.endpoint}", "pass `--region garage`")
+
+
+def a_proxy_may_buffer_a_pack_and_pass_it_on_slowly() -> None:
+    def buffer(exchange: Exchange) -> None:
+        body = exchange.read()
+        time.sleep(25)
+        response = request(S3.address, exchange.command, exchange.path, body, dict(exchange.headers))
+        exchange.reply(response.status, response.read(), {"etag": response.getheader("etag")})
+
+    master = found("master")
+    pin(master, "file", 4 * MIB)
+    mock = Mock(S3)
+    mock.intercept(puts_pack, buffer)
+    master.ok(f"cluster backup --with-content s3://bucket/slow --unencrypted --endpoint {mock.endpoint} --region garage")
+    master.ok(f"cluster backups verify s3://bucket/slow --endpoint {S3.endpoint} --region garage")
 
 
 def one_pin_or_version_comes_back_into_a_running_cluster() -> None:
@@ -344,6 +405,9 @@ def a_master_that_is_killed_while_it_saves_a_new_key_continues() -> None:
 CHECKS = [
     a_private_cluster_comes_back_on_fewer_new_machines,
     the_same_cluster_comes_back_with_its_state,
+    a_backup_names_the_pins_that_the_masters_forgot,
+    an_interrupted_backup_leaves_no_hold_and_no_lock,
+    a_proxy_may_buffer_a_pack_and_pass_it_on_slowly,
     one_pin_or_version_comes_back_into_a_running_cluster,
     damage_is_found_and_healed_by_the_next_backup,
     a_prune_that_is_killed_or_runs_beside_a_backup_harms_none,

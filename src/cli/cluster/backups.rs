@@ -21,6 +21,9 @@ use crate::{
     tier::{BucketAddress, BucketFolder},
 };
 
+const NOT_CHECKED: &str =
+    "this is what was written; `ipfs-kit cluster backups verify` checks that it is still there";
+
 /// How to read and write a destination.
 #[derive(Args, Debug)]
 pub struct AccessArgs {
@@ -242,9 +245,11 @@ async fn list(destination: &Destination, context: &Context) -> Result<(), Failur
     })?;
 
     if backups.unreadable.is_empty() {
-        if output.backups.is_empty() {
-            context.note("no backup has finished here");
-        }
+        context.note(if output.backups.is_empty() {
+            "no backup has finished here"
+        } else {
+            NOT_CHECKED
+        });
         return Ok(());
     }
     Err(Failure::new(format!(
@@ -259,13 +264,16 @@ async fn show(
     context: &Context,
 ) -> Result<(), Failure> {
     let backup = destination.backup(wanted).await?;
+    let contents = backup.contents(destination).await?;
     let output = ShowOutput {
-        holds: backup.contents(destination).await?.lines(),
+        holds: contents.lines(&backup.manifest.incomplete),
         backup: backup.id,
     };
     context.show(&output, || {
         output::lines(&output.holds, |hold| printable(&hold.text()))
-    })
+    })?;
+    context.note(NOT_CHECKED);
+    Ok(())
 }
 
 async fn verify(

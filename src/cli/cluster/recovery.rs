@@ -3,22 +3,25 @@
 use std::{
     io::Write,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tempfile::NamedTempFile;
+use tokio_util::sync::CancellationToken;
 
 use super::{
     TimingName,
     backups::{self, AccessArgs, BackupsCommand, Screen, is_bucket, labelled},
 };
 use crate::{
-    backup::{self, Restored, Saved},
+    backup::{self, Destination, Restored, Saved},
     base::{Role, units::plural},
     cli::{
         Context, Failure, Need, json_help,
+        node::daemon::Stop,
         output::{
             self,
             part_file::{PRIVATE, PartFile},
@@ -27,8 +30,12 @@ use crate::{
         reach,
     },
     cluster::{Cluster, ClusterError, Recovery, Timing},
+    http::Client,
     store::Repo,
 };
+
+/// How long an interrupted backup may take to give up its lock and its holds.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Recovery from the loss of masters.
 #[derive(Subcommand, Debug)]
@@ -215,7 +222,7 @@ async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failu
     let destination = destination.open_or_create().await?;
 
     let screen = Screen::new(context, args.progress, "saved");
-    let saved = backup::save(&client, &destination, &screen).await?;
+    let saved = save_until_signal(&client, &destination, &screen).await?;
     drop(screen);
 
     let text = format!(
@@ -245,6 +252,27 @@ async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failu
         "the backup is incomplete, because no member has sent some blocks; everything else is \
          saved. See `ipfs-kit cluster status`, and run the command again",
     ))
+}
+
+async fn save_until_signal(
+    client: &Client,
+    destination: &Destination,
+    screen: &Screen<'_>,
+) -> Result<Saved, Failure> {
+    let mut signals = Stop::listen()?;
+    let stop = CancellationToken::new();
+    let is_overdue = async {
+        signals.wait().await;
+        stop.cancel();
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, signals.wait()).await;
+    };
+
+    tokio::select! {
+        saved = backup::save(client, destination, screen, stop.cancelled()) => Ok(saved?),
+        () = is_overdue => Err(Failure::new(
+            "the backup was interrupted; the cluster holds its pins for up to an hour",
+        )),
+    }
 }
 
 async fn restore_content(args: RestoreArgs, context: &Context) -> Result<(), Failure> {
@@ -307,11 +335,13 @@ async fn restore_state(args: RestoreArgs, context: &Context) -> Result<(), Failu
     }
 
     let mut state = None;
+    let mut source = None;
     if has_content {
         let destination = args.access.destination(name_of(&args.file)?, context)?;
         let destination = destination.open().await?;
         let backup = destination.backup(args.backup.as_deref()).await?;
         state = Some(backup.state_file(&destination).await?);
+        source = Some((backup, destination));
     }
 
     let repo = open(context)
@@ -327,7 +357,20 @@ async fn restore_state(args: RestoreArgs, context: &Context) -> Result<(), Failu
 
     let restored = Cluster::restore(&repo, file).await;
     drop(unpacked);
+
+    // At once: the next backup of this cluster would lack them, and become the one to restore.
+    let mut imported = Ok(());
+    if let (Ok(_), Some((backup, destination))) = (&restored, &source) {
+        imported = backup.import_records(destination, &repo).await;
+    }
     finish(repo, restored, context).await?;
+
+    imported.map_err(|error| {
+        Failure::new(format!(
+            "the state is restored, but not the metadata records: {error}. Start the daemon, and \
+             repeat this command with `--with-content` before the next backup"
+        ))
+    })?;
 
     context.note(if has_content {
         "if workers are lost too, remove them, join new ones, and repeat this command with \

@@ -122,12 +122,14 @@ async fn by_id(
         let is_listed = |entry: &Entry| entry.cid == pin.cid && !entry.is_part();
         let entry = match catalog.keeping(&pin.cid, 1).map_err(storage)?.pop() {
             None => Some(Entry::plain(pin)),
-            Some(entry) if is_listed(&entry) => Some(entry),
+            Some(entry) if is_listed(&entry) && !entry.is_of_backup() => Some(entry),
+            // The short hold of a backup must not hide a lasting one.
             Some(_) => catalog
                 .keeping_jobs_last(&pin.cid, PAGE)
                 .map_err(storage)?
                 .into_iter()
-                .find(is_listed),
+                .filter(is_listed)
+                .min_by_key(Entry::is_of_backup),
         };
         if entry.is_some_and(|entry| !page.push(entry)) && at + 1 < rows.len() {
             next = Some(*id);
