@@ -5,6 +5,7 @@
 
 IPFS_KIT_BIN names the binary, IPFS_KIT_TOOLS the example `tools`. The cluster has one master and a thousand pins, which are the
 inputs of all tasks. It idles, runs TASKS for 8 clients, and works off a backlog while one in twenty workers crashes and returns.
+Then the leader is paused for most of each tenth of a second, as by a container's limit on CPU.
 WINDOW is the seconds of the idle measurement; a worker's polls repeat every 10 and 20. The last row extrapolates to 10,000 workers.
 """
 
@@ -15,6 +16,7 @@ import json
 import os
 import re
 import resource
+import signal
 import subprocess
 import sys
 import tempfile
@@ -34,6 +36,9 @@ BACKLOG_CLIENTS = 32
 SLOTS = 2
 # An idle worker exchanges 2.8 messages a second, some of them in bursts.
 IDLE_MESSAGES = 3.5
+# The seconds for which a starved leader runs, and is paused.
+STARVED_RUN = 0.015
+STARVED_PAUSE = 0.085
 COLUMNS = {
     "idle": "idle: % of a core",
     "memory": "memory, MiB",
@@ -49,6 +54,7 @@ COLUMNS = {
     "backlog": "backlog: CPU for a task, ms",
     "unfinished": "backlog: not completed",
     "busy_memory": "backlog: memory, MiB",
+    "starved": "starved: sessions lost",
 }
 
 Figures = dict[str, float]
@@ -202,6 +208,18 @@ def backlog(cluster: Cluster, fleet: Fleet, count: int, idle: float) -> Figures:
     return figures
 
 
+def starve(cluster: Cluster, fleet: Fleet) -> int:
+    """The sessions that end while the leader has less CPU than their heartbeats need."""
+    before = fleet.ask()["lost"]
+    end = time.monotonic() + 3 * WINDOW
+    while time.monotonic() < end:
+        cluster.leader.process.send_signal(signal.SIGSTOP)
+        time.sleep(STARVED_PAUSE)
+        cluster.leader.process.send_signal(signal.SIGCONT)
+        time.sleep(STARVED_RUN)
+    return fleet.ask()["lost"] - before
+
+
 def simulated(cluster: Cluster, count: int) -> Figures:
     fleet = Fleet(cluster)
     fleet.ask(f"grow {count}")
@@ -228,7 +246,8 @@ def simulated(cluster: Cluster, count: int) -> Figures:
     wait_until(lambda: fleet.ask()["open"] == count, WINDOW)
     after = fleet.ask()
     print(f"{count} workers: {before['lost']} sessions were lost while they joined and got their pins", file=sys.stderr)
-    return figures | {"lost": after["lost"] - before["lost"], "open": after["open"]}
+    print(f"{count} workers: the simulation sent a heartbeat up to {after['most_late_ms']} ms late", file=sys.stderr)
+    return figures | {"lost": after["lost"] - before["lost"], "open": after["open"], "starved": starve(cluster, fleet)}
 
 
 def row(*cells: object) -> None:

@@ -50,6 +50,8 @@ pub struct Counts {
     pub open: usize,
     /// Sessions that have ended, but not by a restart.
     pub lost: usize,
+    /// The longest that a heartbeat was overdue here. It shows when the simulation is too slow.
+    pub most_late_ms: u64,
     /// Frames of sessions and calls, in both directions.
     pub messages: usize,
     /// Queries whether a worker stores an input.

@@ -24,11 +24,12 @@ use super::{Fail, Fleet, Worker, lock};
 
 const CAPACITY: u32 = 2;
 
-// These five constants have the values of a real worker.
+// These six constants have the values of a real worker.
 const PREFETCHES: &str = "#ipfs-kit.prefetch";
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT: Duration = Duration::from_millis(2 * wire::BEAT_MS + 500);
-const MAX_ACK_TIMEOUT: Duration = Duration::from_secs(7);
+const PATIENCE_PER_MEMBER: Duration = Duration::from_millis(5);
+const MAX_PATIENCE: Duration = Duration::from_secs(30);
 const RETRY: Backoff = Backoff {
     base: Duration::from_millis(250),
     max: Duration::from_secs(4),
@@ -77,7 +78,12 @@ impl Worker {
         let mut failures = 0;
 
         for next_master in self.admission.masters.iter().cycle() {
-            match timeout(OPEN_TIMEOUT, self.open(net, attempts.list())).await {
+            let mut limit = OPEN_TIMEOUT;
+            if net.peers().is_connected(&self.leader()) {
+                limit += self.patience();
+            }
+
+            match timeout(limit, self.open(net, attempts.list())).await {
                 Ok(Ok((stream, Some(ToWorker::Welcome { .. })))) => {
                     let mut open = None;
                     self.serve(stream, &mut attempts, &mut open).await;
@@ -102,6 +108,10 @@ impl Worker {
             failures += 1;
             sleep(RETRY.wait(failures, random::fraction())).await;
         }
+    }
+
+    fn patience(&self) -> Duration {
+        MAX_PATIENCE.min(PATIENCE_PER_MEMBER * self.fleet.counts().workers as u32)
     }
 
     async fn open(
@@ -148,17 +158,16 @@ impl Worker {
 
         let mut beats = interval(Duration::from_millis(wire::BEAT_MS));
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let ack_timeout = || {
-            MAX_ACK_TIMEOUT
-                .min(ACK_TIMEOUT + Duration::from_millis(self.fleet.counts().workers as u64))
-        };
+        let ack_timeout = || ACK_TIMEOUT + self.patience();
         let mut silence = pin!(sleep(ack_timeout()));
         let mut seq = 0;
 
         loop {
             let outgoing = tokio::select! {
                 biased;
-                _ = beats.tick() => {
+                due = beats.tick() => {
+                    let mut counts = self.fleet.counts();
+                    counts.most_late_ms = counts.most_late_ms.max(due.elapsed().as_millis() as u64);
                     seq += 1;
                     Some(ToLeader::Beat { seq, running: attempts.list() })
                 }

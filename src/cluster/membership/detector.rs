@@ -10,7 +10,8 @@ pub const SUSPECT_MS: u64 = 3_000;
 /// A member silent this long is lost, and its tasks are assigned again.
 pub const LOST_MS: u64 = 10_000;
 /// The longest gap between two ticks of the leader that counts in full as silence of the members.
-const MAX_GAP_MS: u64 = 1_000;
+/// A heartbeat waits for several of the leader's tasks, each about as long as a tick is late.
+const MAX_GAP_MS: u64 = 250;
 
 /// A member's health, by the time since its last heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,8 @@ impl LastHeard {
 pub struct FailureDetector {
     seen: BTreeMap<NodeId, LastHeard>,
     ticked_ms: Option<u64>,
+    /// See [`FailureDetector::own_delay_ms`].
+    paused_ms: u64,
     /// See [`FailureDetector::allow_delay`].
     delay_ms: u64,
 }
@@ -91,8 +94,8 @@ impl FailureDetector {
         }
     }
 
-    /// Records that the leader is running. A paused leader hears no member, so a long gap between
-    /// ticks does not count as their silence.
+    /// Records that the leader is running. A leader that is paused or short of CPU hears members
+    /// late, so a long gap between ticks does not count as their silence.
     pub(crate) fn tick(&mut self, now_ms: u64) {
         let Some(before_ms) = self.ticked_ms.replace(now_ms) else {
             return;
@@ -102,9 +105,16 @@ impl FailureDetector {
             return;
         }
 
+        self.paused_ms += paused_ms;
         for seen in self.seen.values_mut() {
             seen.last_ms = seen.last_ms.saturating_add(paused_ms).min(now_ms);
         }
+    }
+
+    /// All the time that has not counted as silence, with that of a tick that is overdue now.
+    pub(crate) fn own_delay_ms(&self, now_ms: u64) -> u64 {
+        let gap_ms = now_ms.saturating_sub(self.ticked_ms.unwrap_or(now_ms));
+        self.paused_ms + gap_ms.saturating_sub(MAX_GAP_MS)
     }
 
     /// Sets how long the network may delay a heartbeat. A member becomes suspect that much later;
@@ -221,9 +231,27 @@ mod tests {
         );
 
         // A leader that stalls again and again still finds silent members.
-        (1..=9).for_each(|stall| health.tick(80_000 + stall * 5_000));
-        assert_eq!(health.changes(125_000), [HealthChange::Lost(A)]);
-        assert_eq!(health.status(early, 126_000), MemberHealth::Lost);
+        (1..=39).for_each(|stall| health.tick(80_000 + stall * 5_000));
+        assert_eq!(health.changes(275_000), [HealthChange::Lost(A)]);
+        assert_eq!(health.status(early, 276_000), MemberHealth::Lost);
+    }
+
+    #[test]
+    fn a_leader_that_is_short_of_cpu_suspects_no_member() {
+        let mut health = FailureDetector::default();
+        health.watch(A, false, 0);
+        health.tick(0);
+
+        // Each of its tasks runs once a second, and a heartbeat passes six.
+        for second in 1..=60 {
+            health.tick(second * 1_000);
+            assert!(!health.was_silent(A));
+            if second % 6 == 0 {
+                health.heard(A, second * 1_000);
+            }
+        }
+        assert_eq!(health.own_delay_ms(60_000), 45_000);
+        assert_eq!(health.own_delay_ms(70_250), 55_000);
     }
 
     #[test]

@@ -80,6 +80,11 @@ impl Members {
         self.heard().detector.was_silent(node)
     }
 
+    /// For how long this leader has been paused or short of CPU. Only differences have a meaning.
+    pub(crate) fn own_delay_ms(&self) -> u64 {
+        self.heard().detector.own_delay_ms(boot_ms())
+    }
+
     /// Whether a member's last session was one of version 0.1.0, which never copies a pin.
     pub fn is_outdated(&self, node: NodeId) -> bool {
         self.heard()

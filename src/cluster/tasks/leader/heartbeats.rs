@@ -82,3 +82,19 @@ impl Heartbeats {
             .reconcile(node, running, RESEND_DELAY_MS, true, boot_ms())
     }
 }
+
+#[cfg(test)]
+impl Heartbeats {
+    /// Waits for a heartbeat that needs a confirmation, and returns the step that gives one for the
+    /// heartbeats until now.
+    pub(in crate::cluster::tasks) async fn begin_confirming(&self) -> impl FnOnce() {
+        self.confirmation_wanted.notified().await;
+        let until_ms = boot_ms() + 1;
+        move || {
+            self.authority.send_replace(Authority {
+                has_leases: true,
+                until_ms,
+            });
+        }
+    }
+}

@@ -177,6 +177,8 @@ pub(super) struct Leader {
     /// Whether old records are being deleted.
     pub forgetting: bool,
     pub last_forget_ms: u64,
+    /// [`Members::own_delay_ms`] at the last tick.
+    pub own_delay_ms: Option<u64>,
     pub last_refill_ms: u64,
     work: FuturesUnordered<BoxFuture<'static, Completion>>,
 }
@@ -217,6 +219,7 @@ impl Leader {
             expiring: false,
             forgetting: false,
             last_forget_ms: boot_ms(),
+            own_delay_ms: None,
             last_refill_ms: 0,
             work: FuturesUnordered::new(),
         }

@@ -35,6 +35,7 @@ impl Leader {
         }
 
         let now = boot_ms();
+        self.postpone_leases();
         self.prefetch.expire(now, |node| {
             self.link
                 .net
@@ -53,6 +54,16 @@ impl Leader {
             || now.saturating_sub(self.last_refill_ms) >= REFILL_INTERVAL.as_millis() as u64
         {
             self.refill();
+        }
+    }
+
+    /// Keeps this leader's own delay from ending the leases of its workers.
+    fn postpone_leases(&mut self) {
+        let total_ms = self.members.own_delay_ms();
+        let before_ms = self.own_delay_ms.replace(total_ms).unwrap_or(total_ms);
+        if total_ms > before_ms {
+            debug!(delay_ms = total_ms - before_ms, "this leader is late");
+            self.leases().postpone(total_ms - before_ms);
         }
     }
 

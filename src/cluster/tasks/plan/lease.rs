@@ -140,6 +140,13 @@ impl Leases {
         }
     }
 
+    /// Lengthens all leases by a time in which the leader may have missed their renewals.
+    pub(crate) fn postpone(&mut self, delay_ms: u64) {
+        for lease in self.leases.values_mut().filter(|lease| lease.ends_ms > 0) {
+            lease.ends_ms = lease.ends_ms.saturating_add(delay_ms);
+        }
+    }
+
     /// Removes the lease of a task whose attempt has ended.
     pub fn end(&mut self, task: &TaskId) {
         let Some(lease) = self.leases.remove(task) else {
@@ -283,6 +290,21 @@ mod tests {
 
         leases.end(&T);
         assert!(leases.is_empty());
+    }
+
+    #[test]
+    fn the_leaders_delay_lengthens_leases_but_revives_no_lost_attempt() {
+        let crashed = (TaskId([2; 32]), fence(6));
+        let mut leases = Leases::default();
+        leases.grant(T, fence(5), A, 0);
+        leases.grant(crashed.0, crashed.1, B, 0);
+        leases.reconcile(B, &[crashed], 3_000, true, 0);
+        leases.expire_lost(B, &[]);
+
+        leases.postpone(4_000);
+        assert_eq!(leases.expired(1), [crashed]);
+        assert_eq!(leases.expired(13_999), [crashed]);
+        assert_eq!(leases.expired(14_000), [(T, fence(5)), crashed]);
     }
 
     #[test]

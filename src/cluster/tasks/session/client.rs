@@ -9,6 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     outbox::{Outbox, PendingOutcome},
+    patience,
     runner::{Runner, STALL_TIMEOUT},
     server,
 };
@@ -38,10 +39,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a
 /// margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
-/// [`ACK_TIMEOUT_MS`] grows with the round trip, and by a millisecond for each member, up to this
-/// limit. Bursts in a large cluster delay the leader's responses, and thousands of new sessions
-/// would delay them more. An election still ends the session at once.
-const MAX_ACK_TIMEOUT_MS: u64 = 7_000;
+/// [`ACK_TIMEOUT_MS`] grows with the round trip, up to this limit.
+const MAX_ACK_TIMEOUT: Duration = Duration::from_secs(7);
 /// The backoff after all masters were tried. It is short, because a leadership transfer takes
 /// milliseconds and tasks wait for the session.
 const RECONNECT_BACKOFF: Backoff = Backoff {
@@ -419,7 +418,10 @@ async fn open(
         let first = first.ok_or(NetError::Closed { peer })?;
         Ok::<_, ClusterError>(Some((stream, first)))
     };
-    let limit = worker.link.timeout_for(peer, OPEN_TIMEOUT);
+    let mut limit = worker.link.timeout_for(peer, OPEN_TIMEOUT);
+    if worker.link.net.peers().is_connected(&peer) {
+        limit += patience(&worker.link);
+    }
     let opening = tokio::time::timeout(limit, opening);
     tokio::pin!(opening);
 
@@ -598,11 +600,9 @@ async fn serve(
                     break;
                 }
 
-                let members = worker.link.net.filter().admitted().peers.len() as u64;
-                let timeout = Duration::from_millis(ACK_TIMEOUT_MS + members);
-                let timeout = worker.link.timeout_for_masters(timeout);
-                let timeout_ms = MAX_ACK_TIMEOUT_MS.min(timeout.as_millis() as u64);
-                if boot_ms().saturating_sub(last_ack) > timeout_ms {
+                let timeout = worker.link.timeout_for_masters(Duration::from_millis(ACK_TIMEOUT_MS));
+                let timeout = timeout.min(MAX_ACK_TIMEOUT) + patience(&worker.link);
+                if boot_ms().saturating_sub(last_ack) > timeout.as_millis() as u64 {
                     info!("the master does not respond; connecting to another one");
                     return if acknowledged { SessionEnd::Stalled } else { SessionEnd::Silent };
                 }

@@ -10,3 +10,18 @@ pub mod client;
 pub mod outbox;
 pub mod runner;
 pub mod server;
+
+use std::time::Duration;
+
+use crate::cluster::link::Link;
+
+const PATIENCE_PER_MEMBER: Duration = Duration::from_millis(5);
+const MAX_PATIENCE: Duration = Duration::from_secs(30);
+
+/// How much longer each side of a session waits for the other in a cluster of this size. A leader
+/// that is short of CPU serves all in turn, and thousands of new sessions would slow it down for
+/// good. An election still ends the wait at once.
+fn patience(link: &Link) -> Duration {
+    let members = link.net.filter().admitted().peers.len();
+    MAX_PATIENCE.min(PATIENCE_PER_MEMBER.saturating_mul(members.try_into().unwrap_or(u32::MAX)))
+}

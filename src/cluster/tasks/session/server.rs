@@ -12,12 +12,13 @@ use std::{
 
 use futures::{
     AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt,
-    future::{BoxFuture, Fuse},
+    future::{BoxFuture, Fuse, FusedFuture},
     stream::FuturesUnordered,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::patience;
 use crate::base::{
     Kind, NodeId, PeerId, Role, frame,
     retry::{self, Retry},
@@ -54,7 +55,8 @@ const MAX_QUEUED_MESSAGES: usize = 4 * MAX_WINDOW;
 const MAX_COMMITS: usize = MAX_RUNNING;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time without a heartbeat after which a session ends.
+/// Time without a heartbeat after which a session ends, beside [`patience`] and the leader's own
+/// delay.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 static NEXT_SESSION_ID: AtomicU64 = AtomicU64::new(1);
@@ -345,8 +347,13 @@ async fn forward(
     let mut leads = server.raft.watch_leads();
     let mut masters = server.link.watch_masters();
     let mut commits: FuturesUnordered<Commit> = FuturesUnordered::new();
-    let silence = tokio::time::sleep(HEARTBEAT_TIMEOUT);
-    // The latest heartbeat, until it is acknowledged.
+    let timeout = || HEARTBEAT_TIMEOUT + patience(&server.link);
+    let silence = tokio::time::sleep(timeout());
+    let mut own_delay_ms = server.members.own_delay_ms();
+
+    // A heartbeat waits until a majority has confirmed the leader. The next one must not take its
+    // place, or none would be acknowledged while that is slow.
+    let mut next_beat = None;
     let renew = |seq: u64, running: Vec<(TaskId, Fence)>| async move {
         (seq, heartbeats.renew(node, &running).await)
     };
@@ -358,6 +365,12 @@ async fn forward(
     let mut for_scheduler = VecDeque::new();
 
     loop {
+        if renewal.is_terminated()
+            && let Some((seq, running)) = next_beat.take()
+        {
+            renewal.set(renew(seq, running).fuse());
+        }
+
         for_scheduler.truncate(MAX_QUEUED_MESSAGES);
         let message = tokio::select! {
             message = from_worker.recv(), if commits.len() < MAX_COMMITS => match message {
@@ -368,9 +381,10 @@ async fn forward(
                 }
                 Some(ToLeader::Beat { seq, mut running }) => {
                     running.truncate(MAX_RUNNING);
-                    silence.as_mut().reset(deadline());
+                    silence.as_mut().reset(deadline(timeout()));
+                    own_delay_ms = server.members.own_delay_ms();
                     heard(server, node, role);
-                    renewal.set(renew(seq, running).fuse());
+                    next_beat = Some((seq, running));
                     continue;
                 }
                 Some(ToLeader::Holds { query, held }) => {
@@ -411,7 +425,15 @@ async fn forward(
                 Err(_) => break Ok(()),
             },
             () = leads.wait_for(|leads| !leads).map(drop) => break Ok(()),
-            () = &mut silence => break Ok(()),
+            () = &mut silence => {
+                let before_ms = std::mem::replace(&mut own_delay_ms, server.members.own_delay_ms());
+                if own_delay_ms <= before_ms {
+                    debug!(%node, "ending a session without heartbeats");
+                    break Ok(());
+                }
+                silence.as_mut().reset(deadline(Duration::from_millis(own_delay_ms - before_ms)));
+                continue;
+            }
         };
         write(to_worker, message).await?;
     }
@@ -433,8 +455,8 @@ fn heard(server: &TaskServer, node: NodeId, role: Role) {
     }
 }
 
-fn deadline() -> tokio::time::Instant {
-    tokio::time::Instant::from_std(time::now() + HEARTBEAT_TIMEOUT)
+fn deadline(timeout: Duration) -> tokio::time::Instant {
+    tokio::time::Instant::from_std(time::now() + timeout)
 }
 
 /// Proposes an outcome, and retries while the log is busy.
@@ -485,4 +507,64 @@ fn commit(
         }
     }
     .boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{Node, poll};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_heartbeat_is_acknowledged_although_the_next_arrives_before_its_confirmation() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let server = master.services().tasks.clone();
+
+        let heartbeats = Heartbeats::default();
+        let identity = SessionIdentity {
+            node: NodeId::new(1, 98),
+            id: 1,
+            role: Role::Worker,
+        };
+        let (to_leader, from_worker) = mpsc::channel(1);
+        let (to_worker, mut from_leader) = mpsc::channel(8);
+        let (_scheduler, from_scheduler) = mpsc::channel(1);
+        let session = forward(
+            &server,
+            &heartbeats,
+            identity,
+            from_worker,
+            &to_worker,
+            from_scheduler,
+        );
+
+        let beat = async |seq| {
+            let running = Vec::new();
+            let sending = to_leader.send(ToLeader::Beat { seq, running });
+            sending.await.unwrap();
+        };
+        let worker = async {
+            beat(1).await;
+            let confirm = heartbeats.begin_confirming().await;
+            let began_ms = boot_ms();
+            poll("time passes", async || (boot_ms() > began_ms).then_some(())).await;
+
+            // The queue has room again when the session has read the heartbeat.
+            beat(2).await;
+            drop(to_leader.reserve().await);
+            confirm();
+            loop {
+                if let Some(ToWorker::BeatAck { seq }) = from_leader.recv().await {
+                    return seq;
+                }
+            }
+        };
+
+        tokio::select! {
+            ended = session => panic!("the session has ended: {ended:?}"),
+            acknowledged = worker => assert_eq!(acknowledged, 1),
+        }
+        drop(server);
+        master.stop().await;
+    }
 }
