@@ -61,17 +61,16 @@ impl JobInbox {
             answer,
         };
 
-        let calls = self.0.lock().clone();
-        if let Some(calls) = calls
-            && let Err(mpsc::error::TrySendError::Full(_)) = calls.try_send(call)
-        {
+        let not_ready = || ClusterError::NoLeader {
+            reason: "the new leader has not taken over the jobs yet".into(),
+        };
+        let calls = self.0.lock().clone().ok_or_else(not_ready)?;
+        if let Err(mpsc::error::TrySendError::Full(_)) = calls.try_send(call) {
             return Err(ClusterError::Busy {
                 what: "the leader's queue of job requests",
             });
         }
 
-        response.await.map_err(|_| ClusterError::NoLeader {
-            reason: "the new leader has not taken over the jobs yet".into(),
-        })
+        response.await.map_err(|_| not_ready())
     }
 }

@@ -157,6 +157,17 @@ fn a_new_key_retires_the_secrets_of_every_master() {
 }
 
 #[test]
+fn a_call_about_jobs_right_after_a_new_key_is_answered() {
+    let site = Site::new(1);
+    let master = site.start(0, "master");
+    master.status(|status| status["feature_level"].as_u64() >= Some(7));
+
+    // The new services have no job engine for a moment.
+    ok(&master, "cluster rekey --confirm");
+    assert_eq!(json(&master, "job list")["jobs"], serde_json::json!([]));
+}
+
+#[test]
 #[ignore = "slow; .ci/run long runs it"]
 fn waiting_clients_delay_no_master_and_get_their_results() {
     let site = Site::new(3);
