@@ -10,10 +10,7 @@ use std::{
     ops::Bound,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Weak, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -42,8 +39,8 @@ pub(crate) struct SledKv {
     dir: PathBuf,
     cache_bytes: u64,
     state: Arc<RwLock<SledState>>,
-    /// Whether a thread is about to flush the lazy commits.
-    is_flush_due: Arc<AtomicBool>,
+    /// Tells the flushing thread of a lazy commit.
+    changed: mpsc::SyncSender<()>,
     // Keeps the repo locked while the folder is open.
     _lock: Option<Arc<Lock>>,
 }
@@ -182,11 +179,20 @@ impl SledKv {
             Ok(db) => SledState::Open(db),
             Err(error) => unavailable(dir, &error),
         };
+        let state = Arc::new(RwLock::new(state));
+
+        let (changed, changes) = mpsc::sync_channel(1);
+        let flushed = Arc::downgrade(&state);
+        let flusher = thread::Builder::new().name("sled flush".into());
+        if let Err(error) = flusher.spawn(move || flush_changes(&flushed, &changes)) {
+            warn!(%error, "failed to start a thread; peer data may be saved only at the end");
+        }
+
         SledKv {
             dir: dir.into(),
             cache_bytes,
-            state: Arc::new(RwLock::new(state)),
-            is_flush_due: Arc::default(),
+            state,
+            changed,
             _lock: lock,
         }
     }
@@ -228,39 +234,27 @@ impl SledKv {
             T::default()
         }))
     }
-
-    /// Flushes after [`FLUSH_DELAY`], unless an earlier commit has arranged that.
-    fn flush_soon(&self) {
-        if self.is_flush_due.swap(true, Ordering::AcqRel) {
-            return;
-        }
-
-        let state = Arc::downgrade(&self.state);
-        let is_due = self.is_flush_due.clone();
-        let flusher = thread::Builder::new().name("sled flush".into());
-        if flusher.spawn(move || flush_later(&state, &is_due)).is_err() {
-            // The next commit tries again.
-            self.is_flush_due.store(false, Ordering::Release);
-        }
-    }
 }
 
-fn flush_later(state: &Weak<RwLock<SledState>>, is_due: &AtomicBool) {
-    // Later commits share this flush.
-    #[allow(clippy::disallowed_methods)]
-    thread::sleep(FLUSH_DELAY);
-    is_due.swap(false, Ordering::AcqRel);
+/// Flushes the database a while after each message, until the sender is gone.
+fn flush_changes(state: &Weak<RwLock<SledState>>, changes: &mpsc::Receiver<()>) {
+    while changes.recv().is_ok() {
+        // Later commits share this flush.
+        #[allow(clippy::disallowed_methods)]
+        thread::sleep(FLUSH_DELAY);
+        let _ = changes.try_recv();
 
-    if let Some(state) = state.upgrade()
-        && let SledState::Open(db) = &*state.read()
-    {
-        // sled keeps an error, and returns it to the next caller.
-        let _ = catch_failure(|| db.flush());
+        if let Some(state) = state.upgrade()
+            && let SledState::Open(db) = &*state.read()
+        {
+            // sled keeps an error, and returns it to the next caller.
+            let _ = catch_failure(|| db.flush());
+        }
     }
 }
 
 impl Drop for SledKv {
-    /// Closes the database here, and not on a flushing thread that the process may not wait for.
+    /// Closes the database here, and not on the flushing thread, which the process may not wait for.
     fn drop(&mut self) {
         close(&mut self.state.write());
     }
@@ -399,7 +393,7 @@ impl Kv for SledKv {
             if durability == Durability::Immediate {
                 db.flush()?;
             } else if !ops.is_empty() {
-                self.flush_soon();
+                let _ = self.changed.try_send(());
             }
             Ok(())
         })
