@@ -35,7 +35,7 @@ static SCHEDULER: Mutex<Scheduler> = Mutex::new(Scheduler {
     frozen: Vec::new(),
     waiters: BTreeMap::new(),
     deadlines: BTreeMap::new(),
-    joinable: BTreeMap::new(),
+    joinable: Vec::new(),
     tickets: 0,
     chance: Chance::new(0),
     fingerprint: 0,
@@ -54,7 +54,6 @@ pub struct Thread {
     address: AtomicUsize,
     deadline_ns: AtomicU64,
     timed_out: AtomicBool,
-    has_ended: AtomicBool,
 }
 
 struct Scheduler {
@@ -66,8 +65,9 @@ struct Scheduler {
     waiters: BTreeMap<(usize, u64), &'static Thread>,
     /// By deadline and ticket.
     deadlines: BTreeMap<(u64, u64), &'static Thread>,
-    /// By `pthread_t`.
-    joinable: BTreeMap<u64, &'static Thread>,
+    /// The threads that have not ended, with their `pthread_t`. Those differ from run to run, and so
+    /// would the allocations of a map.
+    joinable: Vec<(u64, &'static Thread)>,
     tickets: u64,
     chance: Chance,
     fingerprint: u64,
@@ -142,7 +142,6 @@ impl Thread {
             address: AtomicUsize::new(NO_ADDRESS),
             deadline_ns: AtomicU64::new(NEVER),
             timed_out: AtomicBool::new(false),
-            has_ended: AtomicBool::new(false),
         }))
     }
 
@@ -163,7 +162,7 @@ impl Thread {
     /// Called by the parent of a new thread.
     pub(super) fn register(&'static self, handle: u64) {
         let mut scheduler = lock();
-        scheduler.joinable.insert(handle, self);
+        scheduler.joinable.push((handle, self));
         scheduler.ready.push(self);
     }
 
@@ -175,7 +174,7 @@ impl Thread {
 
     /// The last call of a thread.
     pub(super) fn leave(&'static self) {
-        self.has_ended.store(true, Relaxed);
+        lock().joinable.retain(|(_, other)| !ptr::eq(*other, self));
         wake(ptr::from_ref(self).addr(), usize::MAX);
 
         CURRENT.set(None);
@@ -185,10 +184,9 @@ impl Thread {
 
     /// Waits until the thread with this `pthread_t` has ended.
     pub(super) fn join(&'static self, handle: u64) {
-        let other = lock().joinable.remove(&handle);
-        if let Some(other) = other
-            && !other.has_ended.load(Relaxed)
-        {
+        let has_handle = |(own, _): &&(u64, &Thread)| *own == handle;
+        let found = lock().joinable.iter().find(has_handle).copied();
+        if let Some((_, other)) = found {
             self.wait(ptr::from_ref(other).addr(), None);
         }
     }
