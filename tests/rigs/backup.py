@@ -258,7 +258,8 @@ def an_interrupted_backup_leaves_no_hold_and_no_lock() -> None:
 
     mock = Mock(S3)
     stalled = mock.intercept(puts_pack, Exchange.stall)
-    process = begin(master, f"cluster backup --with-content s3://bucket/interrupted --unencrypted --endpoint {mock.endpoint} --region garage")
+    destination = f"s3://bucket/interrupted --endpoint {mock.endpoint} --region garage"
+    process = begin(master, f"cluster backup --with-content {destination} --unencrypted")
     eventually("a pack is being written", lambda: stalled)
     assert master.json("cluster pin ls --owner backup:*")["pins"] and pins(master) == before
 

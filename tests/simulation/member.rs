@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::FutureExt;
+use ipfs_kit_cluster::cluster::state::facts::Facts;
 use ipfs_kit_common::base::{Cid, Codec, PeerId, Role};
 use ipfs_kit_network::net::Connectivity;
 use ipfs_kit_server::{
@@ -151,6 +152,18 @@ impl Member {
 
         self.has_joined.set(true);
         Ok(())
+    }
+
+    /// Tells the cluster its name, and that it has no secret, as the command `daemon` does.
+    pub async fn describe(&self) {
+        let facts = Facts {
+            name: self.name().into(),
+            ..Facts::default()
+        };
+        let describing = self.run(|daemon| async move {
+            daemon.node.online().unwrap().cluster.describe(facts);
+        });
+        describing.await.expect("the node runs");
     }
 
     /// As SIGTERM.

@@ -81,6 +81,14 @@ fn a_new_key_keeps_the_copies_and_reaches_members_that_were_away() {
         let old_id = until_united(world).await;
         let before = placement(master).await;
 
+        // A master that has not described itself may have a secret.
+        away[0].describe().await;
+        let has_name = async || {
+            let members = master.get(STATUS, &[]).await?["members"].to_string();
+            require(members.contains("master3"), || members.clone())
+        };
+        world.eventually("it has a name", 60, has_name).await;
+
         for member in away {
             member.stop().await;
         }
