@@ -355,25 +355,32 @@ def a_prune_that_is_killed_or_runs_beside_a_backup_harms_none() -> None:
         master.ok(f"cluster pin rm {old}")
     master.ok("cluster backup --with-content backups")
 
-    # strace ends it at one change of the folder after another.
-    prune = [master.program, "cluster", "backups", "prune", "copy", "--keep", "1"]
-    kills = 0
-    for call in ["unlink", "renameat"]:
-        for count in itertools.count(1, 3 if call == "unlink" else 1):
-            shutil.rmtree("copy", ignore_errors=True)
-            shutil.copytree("backups", "copy")
-            tracer = ["strace", "-fo", "/dev/null", f"--trace=/^{call[:6]}", f"--inject=/^{call[:6]}:signal=KILL:when={count}"]
-            if subprocess.run([*tracer, *prune], env=master.env, capture_output=True).returncode == 0:
-                break
+    def is_killed(*rule: str) -> bool:
+        """Prunes a fresh copy under strace, and checks what a kill has left."""
+        shutil.rmtree("copy", ignore_errors=True)
+        shutil.copytree("backups", "copy")
+        prune = [master.program, "cluster", "backups", "prune", Path("copy").absolute(), "--keep", "1"]
+        if subprocess.run(["strace", "-fo", "/dev/null", *rule, *prune], env=master.env, capture_output=True).returncode == 0:
+            return False
 
-            # As after the 30 seconds in which nothing has renewed the lock.
-            shutil.rmtree("copy/locks")
-            kills += 1
-            assert not json.loads(master.run("cluster backups verify copy --format json").stdout)["incomplete"]
-            master.ok("cluster backups prune copy --keep 1")
-            master.ok("cluster backups verify copy")
-            assert sum(file.stat().st_size for file in Path("copy/packs").iterdir()) < 2 * MIB
-    assert kills > 10, kills
+        # As after the 30 seconds in which nothing has renewed the lock.
+        shutil.rmtree("copy/locks")
+        assert not json.loads(master.run("cluster backups verify copy --format json").stdout)["incomplete"]
+        master.ok("cluster backups prune copy --keep 1")
+        master.ok("cluster backups verify copy")
+        assert sum(file.stat().st_size for file in Path("copy/packs").iterdir()) < 2 * MIB
+        return True
+
+    # strace counts the calls of each thread apart, so only paths reach every deletion.
+    assert not is_killed()
+    copies = [Path("copy", file.relative_to("backups")).absolute() for file in Path("backups").rglob("*")]
+    deleted = [file for file in copies if not file.exists()]
+    assert len(deleted) > 10, deleted
+    for file in deleted:
+        assert is_killed("--inject=/^unlink:signal=KILL", "-P", str(file)), file
+
+    renames = itertools.takewhile(lambda count: is_killed(f"--inject=/^rename:signal=KILL:when={count}"), itertools.count(1))
+    assert list(renames)
 
     # The new pin has the blocks that the prune is about to delete.
     master.ok(f"cluster pin add {master.ok('add -Q --pin=false old0')} --wait")
