@@ -6,6 +6,7 @@
 
 use std::{
     cell::RefCell,
+    ffi::OsString,
     fs,
     hint::black_box,
     io::{self, Read, Write},
@@ -17,7 +18,7 @@ use std::{
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::common::{Daemon, FORM, Start, form, host_and_port};
+use crate::common::{Daemon, FORM, Start, eventually, form, host_and_port};
 
 /// The cap on the processor time of a whole request, in a development build.
 const MAX_REQUEST_SECONDS: f64 = 60.0;
@@ -159,6 +160,8 @@ pub struct Watched {
     pub daemon: Daemon,
     api: String,
     gateway: String,
+    /// The `stat` file of the runtime's only worker.
+    runtime_stat: String,
     /// Exceeded caps, which are reported together.
     faults: RefCell<Vec<String>>,
     _silent_dns: UdpSocket,
@@ -191,6 +194,7 @@ impl Watched {
             .unwrap()
             .replace("http://", "");
         Watched {
+            runtime_stat: runtime_thread_stat(&daemon),
             daemon,
             api,
             gateway,
@@ -326,7 +330,6 @@ impl Watched {
     /// Waits for `/health`. Only work between the request and a read that finds no answer counts, so
     /// a busy machine that delays this thread adds nothing.
     fn probe_health(&self, what: &str) -> Silence {
-        let runtime_stat = self.runtime_thread_stat();
         let deadline = Instant::now() + HANG_TIMEOUT;
         let mut stream = TcpStream::connect(&self.api).unwrap();
         stream.set_read_timeout(Some(SAMPLE_INTERVAL)).unwrap();
@@ -335,12 +338,12 @@ impl Watched {
             .unwrap();
 
         let began = self.cpu_seconds();
-        let runtime_began = self.seconds_in(&runtime_stat);
+        let runtime_began = self.seconds_in(&self.runtime_stat);
         let mut silence = Silence::default();
         let mut reply = Vec::new();
         loop {
             let so_far = Silence {
-                runtime_thread: self.seconds_in(&runtime_stat) - runtime_began,
+                runtime_thread: self.seconds_in(&self.runtime_stat) - runtime_began,
                 all_threads: self.cpu_seconds() - began,
             };
             if stream.read_to_end(&mut reply).is_ok() {
@@ -356,16 +359,6 @@ impl Watched {
             "/health fails during {what}"
         );
         silence
-    }
-
-    /// The `stat` file of the runtime's only worker. Blocking threads have the same name, but are
-    /// started, and so listed, after it.
-    fn runtime_thread_stat(&self) -> String {
-        let mut threads = fs::read_dir(self.proc_path("task")).unwrap().flatten();
-        let worker = threads.find(|thread| {
-            fs::read(thread.path().join("comm")).is_ok_and(|name| name.starts_with(b"tokio"))
-        });
-        format!("task/{}/stat", worker.unwrap().file_name().display())
     }
 
     fn proc_path(&self, name: &str) -> String {
@@ -412,6 +405,25 @@ impl Watched {
             .unwrap();
         kib.parse::<u64>().unwrap() / 1024
     }
+}
+
+/// The `stat` file of the runtime's only worker. Blocking threads have the same name, and one may be
+/// older than the worker, so this waits until they have ended.
+fn runtime_thread_stat(daemon: &Daemon) -> String {
+    let is_of_tokio = |thread: &fs::DirEntry| {
+        fs::read(thread.path().join("comm")).is_ok_and(|name| name.starts_with(b"tokio"))
+    };
+
+    let mut lasting: Option<Vec<OsString>> = None;
+    eventually("only the runtime's worker has lasted", || {
+        let threads = fs::read_dir(format!("/proc/{}/task", daemon.child.id())).unwrap();
+        let threads = threads.flatten().filter(is_of_tokio);
+        let running: Vec<_> = threads.map(|thread| thread.file_name()).collect();
+
+        let lasting = lasting.get_or_insert_with(|| running.clone());
+        lasting.retain(|thread| running.contains(thread));
+        (lasting.len() == 1).then(|| format!("task/{}/stat", lasting[0].display()))
+    })
 }
 
 /// Closes the connection, which ends the client's thread, also when the test fails.
