@@ -25,6 +25,9 @@ pub struct Manifest {
     pub state_pieces: u32,
     pub record_pieces: u32,
     pub records: u64,
+    /// The records and their removals. A cluster has fewer than before only if it has lost some.
+    #[serde(default)]
+    pub record_entries: u64,
     pub roots: Vec<Cid>,
     /// The roots of which the cluster has not sent every block.
     pub incomplete: Vec<Cid>,
@@ -101,6 +104,25 @@ impl Destination {
             }
         }
         Ok(backups)
+    }
+
+    /// Says which backup has the metadata records that the cluster of `manifest` has lost, if any.
+    pub(super) async fn lost_records(&self, manifest: &Manifest) -> Result<Option<String>> {
+        let fullest = self
+            .backups()
+            .await?
+            .readable
+            .into_iter()
+            .filter(|other| other.manifest.cluster == manifest.cluster)
+            .filter(|other| other.manifest.record_entries > manifest.record_entries)
+            .max_by_key(|other| other.manifest.record_entries);
+
+        Ok(fullest.map(|Backup { id, .. }| {
+            format!(
+                "metadata records that only backup {id} has; run `ipfs-kit cluster restore \
+                 --with-content` with `--backup {id}`"
+            )
+        }))
     }
 
     /// The backup with this id or number, or else the newest.

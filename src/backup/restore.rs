@@ -113,7 +113,14 @@ pub async fn restore(
             tally: Mutex::default(),
         };
         run.restore(&backup, contents, only.is_empty()).await?;
-        Ok(run.tally.into_inner().restored)
+
+        // A cluster that came back from a file of its state may have been backed up without them.
+        let mut restored = run.tally.into_inner().restored;
+        if wanted.is_none() && only.is_empty() {
+            let lost_records = destination.lost_records(&backup.manifest).await?;
+            restored.missing.extend(lost_records);
+        }
+        Ok(restored)
     });
 
     match &lock {

@@ -66,6 +66,8 @@ pub struct Saved {
     pub left_out: Vec<String>,
     #[serde(skip)]
     pub written_bytes: u64,
+    #[serde(skip)]
+    record_entries: u64,
 }
 
 /// One backup in progress.
@@ -181,10 +183,14 @@ impl Run<'_> {
             state_pieces,
             record_pieces,
             records: saved.records,
+            record_entries: saved.record_entries,
             roots,
             incomplete,
             bytes: saved.bytes,
         };
+        let lost_records = self.destination.lost_records(&manifest).await?;
+        saved.left_out.extend(lost_records);
+
         saved.written_bytes += self.commit(lock, &saved.backup, &manifest).await?;
         Ok((saved, began))
     }
@@ -309,6 +315,7 @@ impl Run<'_> {
                 cbor::from_slice(&reply, reply.len()).map_err(malformed)?;
             if let Some(page) = page {
                 saved.records += page.records;
+                saved.record_entries += page.entries;
                 pages.push(page.page);
                 next = Some(page.last);
             }

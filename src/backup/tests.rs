@@ -84,6 +84,7 @@ impl Shelf {
             state_pieces: 0,
             record_pieces: 0,
             records: 0,
+            record_entries: 0,
             incomplete: if is_complete {
                 Vec::new()
             } else {

@@ -234,6 +234,29 @@ def the_same_cluster_comes_back_with_its_state() -> None:
     eventually("the cluster is healthy", lambda: is_healthy(master))
 
 
+def records_that_a_file_of_the_state_lacks_are_not_lost_in_silence() -> None:
+    master = found("master")
+    cid = pin(master, "file", 1000)
+    master.ok(f"meta put {cid} --title Minutes")
+    first = master.json("cluster backup --with-content backups")["backup"]
+    master.ok("cluster backup state")
+    destroy(master)
+
+    master = Node("new")
+    master.ok("cluster restore state")
+    lost = f"metadata records that only backup {first} has"
+    assert lost in master.start().ok("cluster backup --with-content backups")
+    restore = master.run("cluster restore --with-content backups")
+    assert restore.returncode == 1 and lost in restore.stdout.decode()
+
+    master.ok(f"cluster restore --with-content backups --backup {first}")
+    assert "Minutes" in master.ok(f"meta get {cid}")
+
+    # A record that a user removes is not lost.
+    master.ok(f"meta rm {cid}")
+    assert lost not in master.ok("cluster backup --with-content backups")
+
+
 def a_backup_names_the_pins_that_the_masters_forgot() -> None:
     master = found("master")
     master.ok("cluster config set pins.target_copies 1")
@@ -413,6 +436,7 @@ def a_master_that_is_killed_while_it_saves_a_new_key_continues() -> None:
 CHECKS = [
     a_private_cluster_comes_back_on_fewer_new_machines,
     the_same_cluster_comes_back_with_its_state,
+    records_that_a_file_of_the_state_lacks_are_not_lost_in_silence,
     a_backup_names_the_pins_that_the_masters_forgot,
     an_interrupted_backup_leaves_no_hold_and_no_lock,
     a_proxy_may_buffer_a_pack_and_pass_it_on_slowly,

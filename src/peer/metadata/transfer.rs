@@ -41,6 +41,11 @@ impl RecordPage {
             .filter(|entry| entry.record.is_some())
             .count() as u64
     }
+
+    /// The number of records and removals, which never falls in a cluster.
+    pub fn entries(&self) -> u64 {
+        self.entries.len() as u64
+    }
 }
 
 impl Metadata {

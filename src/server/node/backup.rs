@@ -72,6 +72,8 @@ pub struct SavedRecords {
     /// For [`RestoreCall::Records`].
     pub page: Bytes,
     pub records: u64,
+    /// The records and the removals.
+    pub entries: u64,
     /// The `after` of the next call.
     pub last: Bytes,
 }
@@ -156,6 +158,7 @@ impl Node {
 
         Ok(exporting.await?.map(|(page, last)| SavedRecords {
             records: page.records(),
+            entries: page.entries(),
             page: cbor::to_vec(&page).into(),
             last: last.into(),
         }))
