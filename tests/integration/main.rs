@@ -37,6 +37,7 @@ mod limits;
 mod line_files;
 mod linearizable;
 mod links;
+mod many_readers;
 mod members;
 mod metadata;
 mod moving;

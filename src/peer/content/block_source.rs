@@ -51,6 +51,8 @@ pub(crate) struct BlockSource {
     exchange: Option<Exchange>,
     session: Arc<OnceLock<Session>>,
     root: Cid,
+    /// The DAG that is read, by which the members that read it too find each other.
+    content: Cid,
     timeout: Duration,
     request: Option<Arc<str>>,
     throttle: Option<Arc<Throttle>>,
@@ -98,6 +100,7 @@ impl BlockSource {
             exchange,
             session: Arc::default(),
             root,
+            content: root,
             timeout,
             request,
             throttle: None,
@@ -108,6 +111,11 @@ impl BlockSource {
             member: None,
             storage: StoragePolicy::Required,
         }
+    }
+
+    /// The same source for a reader of `content`, which others may reach from another root.
+    pub(super) fn of_content(self, content: Cid) -> Self {
+        BlockSource { content, ..self }
     }
 
     /// The same source, which lists the roots of the blocks that it stores.
@@ -389,7 +397,14 @@ impl BlockSource {
 
     fn main_session(&self, exchange: &Exchange) -> &Session {
         self.session
-            .get_or_init(|| exchange.session_of(&self.root, self.request.clone()))
+            .get_or_init(|| self.open_session(exchange, &self.root))
+    }
+
+    /// Opens a session with the providers of `root`.
+    fn open_session(&self, exchange: &Exchange, root: &Cid) -> Session {
+        let session = exchange.session_of(root, self.request.clone());
+        session.set_content(&self.content);
+        session
     }
 
     /// Requests a block in `session`, within the timeout and the throttle.

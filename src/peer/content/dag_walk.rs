@@ -47,6 +47,7 @@ impl Content {
     ) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
         let source = self
             .source(root)
+            .of_content(cid)
             .caching()
             .with_prefetch(cid, Follow::Entries);
         channel_stream(8, move |sender| {

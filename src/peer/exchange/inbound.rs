@@ -333,6 +333,8 @@ async fn handle_wants(
     full: bool,
     entries: Vec<WantlistEntry>,
 ) {
+    inner.with_client(|client, now| client.note_wantlist(peer, &entries, now));
+
     let before = inner.stored_blocks.load(Acquire);
     let is_served = inner.serves(&peer);
 
@@ -493,6 +495,12 @@ async fn store_and_deliver(
             debug!(%error, "fetched blocks were not stored: storage is full")
         }
         Err(error) => error!(%error, "failed to store fetched blocks"),
+    }
+
+    // The store reports its new blocks itself, but not those that pass through or are cached.
+    if inner.blocks.transit().was_used() || inner.blocks.disk_cache().is_some() {
+        let cids: Vec<Cid> = data.iter().map(|(cid, _)| *cid).collect();
+        inner.stored(&cids).await;
     }
 
     let count = data.len();

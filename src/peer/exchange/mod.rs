@@ -4,7 +4,7 @@
 //! Invariants: a block is stored or delivered only after its CID was computed from its bytes; every
 //! queue, wantlist and buffer is bounded; replies are accepted on any stream of a peer. Start
 //! reading at [`service`], then [`client`] and [`server`]; `http` adds gateways and HTTP providers
-//! to the client's peers.
+//! to the client's peers, and `readers` the members that read the same content.
 
 mod admission;
 pub mod client;
@@ -18,6 +18,7 @@ mod inbound;
 mod inbound_limits;
 pub mod message;
 mod patience;
+mod readers;
 mod replies;
 mod search;
 pub mod server;

@@ -105,7 +105,9 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
     };
 
     let read = |(cid, send_dont_have): (Cid, bool)| async move {
-        (cid, send_dont_have, inner.blocks.get_served(&cid).await)
+        let stored = inner.blocks.get_served(&cid).await;
+        let data = stored.map(|data| data.or_else(|| inner.blocks.transit().get(&cid)));
+        (cid, send_dont_have, data)
     };
     let mut blocks = stream::iter(job.blocks).map(read).buffered(READ_AHEAD);
     while let Some((cid, send_dont_have, data)) = blocks.next().await {

@@ -20,6 +20,7 @@ use super::{
     inbound,
     inbound_limits::InboundLimits,
     message::{PROTOCOLS, Version},
+    readers::{self, ReaderLists},
     replies,
     search::search,
     server::{BitswapServer, ServerLimits},
@@ -91,6 +92,7 @@ pub(super) struct Inner {
     /// On a member, the latest blocks that peers outside its cluster have sent.
     from_outside: Mutex<LruCache<Fingerprint, ()>>,
     pub(super) strays: Arc<Strays>,
+    pub(super) reader_lists: ReaderLists,
 }
 
 /// The Bitswap client and the waiters for blocks.
@@ -123,6 +125,9 @@ impl Exchange {
         let incoming = net
             .streams()
             .accept(PROTOCOLS, Class::Bulk, INBOUND_QUEUE_CAPACITY);
+        let reader_calls =
+            net.streams()
+                .accept(&[readers::PROTOCOL], Class::Bulk, INBOUND_QUEUE_CAPACITY);
         let events = net.peers().subscribe();
         let stored = blocks.subscribe();
 
@@ -147,14 +152,19 @@ impl Exchange {
             inbound_limits: Arc::default(),
             from_outside: Mutex::new(LruCache::sparse(MAX_FROM_OUTSIDE)),
             strays: Arc::new(Strays::new()),
+            reader_lists: ReaderLists::new(),
             counters: Counters::default(),
             fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
         });
-        inner.with_client(|client, now| client.set_admitted(inner.net.filter().admitted(), now));
+        inner.with_client(|client, now| {
+            client.share_as(inner.net.local_peer());
+            client.set_admitted(inner.net.filter().admitted(), now)
+        });
 
         tasks.spawn("bitswap filter", admission::follow_filter(inner.clone()));
         tasks.spawn("bitswap inbound", inbound::accept(inner.clone(), incoming));
+        tasks.spawn("readers", readers::serve(inner.clone(), reader_calls));
         tasks.spawn("bitswap peers", watch_peers(inner.clone(), events));
         tasks.spawn("bitswap store", watch_store(inner.clone(), stored));
         tasks.spawn("bitswap clock", run_clock(inner.clone()));
@@ -487,9 +497,11 @@ impl Inner {
 
     /// The size of a block; `None` if it is missing or must not be served to peers.
     pub(super) async fn served_size(&self, cid: &Cid) -> Option<u32> {
+        let in_transit = || Some(self.blocks.transit().get(cid)?.len() as u32);
         self.blocks
             .served_size(cid)
             .await
+            .or_else(in_transit)
             .filter(|_| self.deny.check_block(cid).is_ok())
     }
 
@@ -650,6 +662,7 @@ async fn run_clock(inner: Arc<Inner>) {
 
         inner.with_client(|client, now| client.tick(now));
         inner.fall_back();
+        inner.search_readers();
 
         if last_refresh.elapsed() >= SCORE_REFRESH_INTERVAL {
             last_refresh = time::now();

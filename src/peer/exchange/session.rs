@@ -169,6 +169,12 @@ impl Session {
             .block_bytes(self.handle.id)
     }
 
+    /// Shares the work with the members that read `root`, whatever the session's own root is.
+    pub(crate) fn set_content(&self, root: &Cid) {
+        let client = &mut self.handle.inner.fetching().client;
+        client.set_content(self.handle.id, root);
+    }
+
     pub(super) fn id(&self) -> SessionId {
         self.handle.id
     }

@@ -1,7 +1,8 @@
 //! Blocks that pass through this node: they are fetched for a reader, stay in memory for a short
 //! time, and are not stored.
 //!
-//! Nothing relies on them. A reader whose block was evicted fetches it again.
+//! Other readers of the same content get them from here. Nothing relies on them: a reader whose
+//! block was evicted fetches it again.
 
 use std::{
     collections::HashMap,

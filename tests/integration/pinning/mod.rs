@@ -15,7 +15,7 @@ mod remote;
 mod rollout;
 mod service;
 mod space;
-mod spread;
+pub mod spread;
 mod streaming;
 mod uncopied;
 mod undo;

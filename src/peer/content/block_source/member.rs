@@ -224,7 +224,7 @@ impl BlockSource {
             for peer in &place.peers {
                 member.routing.hint(&place.root, *peer, Vec::new());
             }
-            exchange.session_of(&place.root, self.request.clone())
+            self.open_session(exchange, &place.root)
         };
 
         let mut sessions = member.sessions.lock();

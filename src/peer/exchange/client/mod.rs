@@ -7,7 +7,8 @@
 //!
 //! A session's *partners* are the peers known to have some of its blocks. A *probe* is a want-have,
 //! and a *refusal* is a DONT_HAVE. A *hedge* is a second request for a block whose first request is
-//! late. To *charge* a peer is to lower its reputation.
+//! late. To *charge* a peer is to lower its reputation. Members that read the same content divide
+//! its blocks among them: see `sharing`.
 
 mod arrivals;
 mod first_blocks;
@@ -16,13 +17,16 @@ mod limits;
 mod outsiders;
 mod oversized;
 mod peer;
+mod readers;
 mod samples;
 mod scheduler;
 mod session;
+mod sharing;
 #[cfg(test)]
 mod tests;
 mod timing;
 mod waits;
+mod want;
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -31,8 +35,12 @@ use std::{
 
 use smallvec::SmallVec;
 
-use self::peer::PeerState;
-use self::session::SessionState;
+use self::{
+    peer::PeerState,
+    readers::{MAX_PRIORITY, Readers},
+    session::SessionState,
+    want::Want,
+};
 use super::message::{WantKind, WantlistEntry};
 use crate::{
     base::{Cid, Codec, PeerId},
@@ -73,59 +81,6 @@ pub enum Verdict {
     Unasked,
 }
 
-/// A wanted block.
-#[derive(Debug)]
-struct Want {
-    sessions: SmallVec<[SessionId; 1]>,
-    /// Set with its first wantlist entry, so that peers answer in the order of the requests.
-    priority: Option<i32>,
-    /// Peers with a pending request for the block.
-    requests: SmallVec<[PeerId; 2]>,
-    /// Peers that got a wantlist entry for it.
-    sent_to: SmallVec<[PeerId; 4]>,
-    /// Peers that sent HAVE.
-    have: SmallVec<[PeerId; 2]>,
-    /// Peers that sent DONT_HAVE.
-    refused: SmallVec<[PeerId; 4]>,
-    /// Whether earlier DONT_HAVEs for the block have expired.
-    refused_before: bool,
-    /// Peers that skipped the request and sent other blocks.
-    skipped: SmallVec<[PeerId; 2]>,
-    /// Timed-out requests, by peer.
-    timeouts: SmallVec<[(PeerId, u8); 2]>,
-    /// Peers whose block is too large; they get no further requests for it.
-    oversized_at: SmallVec<[PeerId; 1]>,
-    /// When the block was first wanted.
-    since: Instant,
-}
-
-impl Want {
-    fn new(now: Instant) -> Want {
-        Want {
-            sessions: SmallVec::new(),
-            priority: None,
-            requests: SmallVec::new(),
-            sent_to: SmallVec::new(),
-            have: SmallVec::new(),
-            refused: SmallVec::new(),
-            refused_before: false,
-            skipped: SmallVec::new(),
-            timeouts: SmallVec::new(),
-            oversized_at: SmallVec::new(),
-            since: now,
-        }
-    }
-
-    /// Records that a peer did not deliver the block in time.
-    fn note_timeout(&mut self, id: PeerId) {
-        self.have.retain(|peer| *peer != id);
-        match self.timeouts.iter_mut().find(|(peer, _)| *peer == id) {
-            Some((_, times)) => *times = times.saturating_add(1),
-            None => self.timeouts.push((id, 1)),
-        }
-    }
-}
-
 /// The state of the client.
 #[derive(Debug)]
 pub struct BitswapClient {
@@ -140,6 +95,7 @@ pub struct BitswapClient {
     /// Sessions blocked by the full windows of their peers, the longest waiting first.
     blocked: VecDeque<SessionId>,
     admitted: Admitted,
+    readers: Readers,
 }
 
 impl BitswapClient {
@@ -152,10 +108,11 @@ impl BitswapClient {
             peers: HashMap::new(),
             actions: VecDeque::new(),
             next_session: 1,
-            next_priority: i32::MAX,
+            next_priority: MAX_PRIORITY,
             hedges: 0,
             blocked: VecDeque::new(),
             admitted: Admitted::default(),
+            readers: Readers::new(),
         }
     }
 
@@ -318,6 +275,8 @@ impl BitswapClient {
 
     /// Cancels a want at all peers but `except`.
     fn withdraw(&mut self, cid: &Cid, want: &Want, except: Option<&PeerId>) {
+        self.readers.forget(cid);
+
         for peer_id in want.sent_to.iter().filter(|p| Some(*p) != except) {
             let Some(peer) = self.peers.get_mut(peer_id) else {
                 continue;
@@ -451,9 +410,11 @@ impl BitswapClient {
 
     /// Handles a HAVE or DONT_HAVE from a peer. Unrequested and repeated ones are ignored.
     pub fn presence(&mut self, peer_id: PeerId, cid: &Cid, have: bool, now: Instant) {
-        if !self.peers.contains_key(&peer_id) {
+        let Some(peer) = self.peers.get_mut(&peer_id) else {
             return;
-        }
+        };
+        peer.as_reader.unanswered_since = None;
+
         let Some(want) = self.wants.get(cid) else {
             return;
         };
@@ -467,6 +428,9 @@ impl BitswapClient {
             return;
         }
 
+        if self.reader_presence(peer_id, cid, have, now) {
+            return;
+        }
         if have {
             self.handle_have(peer_id, cid, now);
         } else {
@@ -653,8 +617,7 @@ impl BitswapClient {
                     {
                         peer.record_first_block(*size);
                     }
-                    session.record_block(peer_id, *size);
-                    session.last_block = Some(now);
+                    session.record_block(peer_id, *size, now);
                     touched.insert(*id);
                 }
             }
@@ -679,6 +642,7 @@ impl BitswapClient {
         self.schedule_blocked(now);
         for id in touched {
             self.schedule(id, now);
+            self.share(id, now);
         }
         still_wanted
     }
@@ -719,31 +683,15 @@ impl BitswapClient {
         }
     }
 
-    /// Queues a wantlist entry for a peer, unless the peer filter forbids asking it.
+    /// Queues a want-block or want-have for a peer.
     fn queue_entry(&mut self, peer_id: PeerId, cid: Cid, kind: WantKind) {
-        if self
-            .wants
-            .get(&cid)
-            .is_some_and(|want| !self.may_ask(&peer_id, want))
-        {
-            return;
-        }
         let Some(want) = self.wants.get_mut(&cid) else {
             return;
         };
 
-        if !want.sent_to.contains(&peer_id) {
-            want.sent_to.push(peer_id);
-        }
-        for id in &want.sessions {
-            if let Some(session) = self.sessions.get_mut(id) {
-                session.note_asked(peer_id);
-            }
-        }
-
         let priority = *want.priority.get_or_insert_with(|| {
             self.next_priority = if self.next_priority <= 1 {
-                i32::MAX
+                MAX_PRIORITY
             } else {
                 self.next_priority - 1
             };
@@ -756,6 +704,30 @@ impl BitswapClient {
             cancel: false,
             send_dont_have: true,
         };
+        self.send_entry(peer_id, entry);
+    }
+
+    /// Queues a wantlist entry for a peer, unless the peer filter forbids asking it.
+    fn send_entry(&mut self, peer_id: PeerId, entry: WantlistEntry) {
+        if self
+            .wants
+            .get(&entry.cid)
+            .is_some_and(|want| !self.may_ask(&peer_id, want))
+        {
+            return;
+        }
+        let Some(want) = self.wants.get_mut(&entry.cid) else {
+            return;
+        };
+
+        if !want.sent_to.contains(&peer_id) {
+            want.sent_to.push(peer_id);
+        }
+        for id in &want.sessions {
+            if let Some(session) = self.sessions.get_mut(id) {
+                session.note_asked(peer_id);
+            }
+        }
 
         if self
             .peers

@@ -8,7 +8,8 @@ use std::{
 };
 
 use super::{
-    ClientLimits, arrivals, arrivals::Arrivals, first_blocks::CHUNK_BYTES, samples::Samples,
+    ClientLimits, arrivals, arrivals::Arrivals, first_blocks::CHUNK_BYTES, readers::ReaderRecord,
+    samples::Samples,
 };
 use crate::{
     base::Cid,
@@ -28,6 +29,8 @@ const MAX_QUEUE_SECONDS: f64 = 10.0;
 const MAX_REORDERED_BLOCKS: u64 = 8;
 /// The round-trip time assumed before the first measurement.
 const DEFAULT_RTT: Duration = Duration::from_millis(100);
+/// The shortest time for which [`PeerState::link_bytes`] lasts, as both ends pause to store blocks.
+const MIN_LINK_TIME: Duration = Duration::from_millis(100);
 /// The rate assumed before the first measurement, in bytes per second.
 const DEFAULT_RATE: f64 = 8e6;
 /// The lowest rate used in estimates, in bytes per second.
@@ -75,6 +78,7 @@ pub(super) struct PeerState {
     pub(super) score: f64,
     /// False while the peer is banned.
     pub(super) usable: bool,
+    pub(super) as_reader: ReaderRecord,
 
     pub(super) requests: HashMap<Cid, BlockRequest>,
     /// The pending requests, oldest first. Entries that are not in `requests` are stale.
@@ -148,6 +152,7 @@ impl PeerState {
             unsupported: false,
             score: 0.5,
             usable: true,
+            as_reader: ReaderRecord::default(),
             requests: HashMap::new(),
             order: VecDeque::new(),
             inflight: 0,
@@ -227,8 +232,14 @@ impl PeerState {
 
     /// The peer's rate in bytes per second, measured on complete blocks or else on partial
     /// messages.
-    fn estimated_rate(&self) -> Option<f64> {
+    pub(super) fn estimated_rate(&self) -> Option<f64> {
         self.rate.or_else(|| self.arrivals.rate())
+    }
+
+    /// The pending bytes that keep the link busy: the window without its floor.
+    pub(super) fn link_bytes(&self) -> usize {
+        let time = (2 * self.rtt.unwrap_or_default()).max(MIN_LINK_TIME);
+        (self.rate.unwrap_or(0.0) * time.as_secs_f64()) as usize
     }
 
     /// When to hedge the requests behind a long queue.

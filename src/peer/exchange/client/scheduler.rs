@@ -20,18 +20,27 @@ const POOR_SCORE: f64 = 0.42;
 const UNCONFIRMED_PENALTY: f64 = 1.25;
 
 /// The result of choosing a peer.
-enum Pick {
+pub(super) enum Pick {
     Peer(PeerId, PeerClass),
     /// The windows of all suitable peers are full; the best has this class.
     Full(PeerClass),
     NoPeer,
 }
 
+/// How much of a peer's window a request may use.
+#[derive(Clone, Copy)]
+pub(super) enum Window {
+    Whole,
+    /// What a session needs while it shares the work with other readers.
+    Shared,
+}
+
 /// The preference class of a peer, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum PeerClass {
+pub(super) enum PeerClass {
     Good,
-    /// The peer's score is below [`POOR_SCORE`].
+    /// The peer's score is below [`POOR_SCORE`], or it is a reader that is slow or may lack the
+    /// block.
     Poor,
     /// The peer does not respond. It still gets requests, but the search for other peers continues.
     Silent,
@@ -63,6 +72,8 @@ impl BitswapClient {
     /// Requests the session's queued blocks as far as its peers' windows allow, and looks for peers
     /// for the rest.
     pub(super) fn schedule(&mut self, id: SessionId, now: Instant) {
+        self.park(id, now);
+
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
@@ -85,7 +96,11 @@ impl BitswapClient {
                 continue;
             }
 
-            match self.pick(want, session, |_, _| true) {
+            let pick = match self.pick(want, session, Window::Whole, |_, _, _| true) {
+                Pick::Peer(peer, class) if self.search_readers(id, peer, now) => Pick::Full(class),
+                pick => pick,
+            };
+            match pick {
                 Pick::Peer(peer, class) => {
                     self.request_block(peer, cid, bytes, now);
                     if class == PeerClass::Silent {
@@ -205,11 +220,12 @@ impl BitswapClient {
 
     /// Chooses the best peer for a want among those that `is_eligible` accepts. `session` is one of
     /// the want's sessions.
-    fn pick(
+    pub(super) fn pick(
         &self,
         want: &Want,
         session: &SessionState,
-        is_eligible: fn(&PeerState, PeerClass) -> bool,
+        window: Window,
+        is_eligible: impl Fn(&PeerId, &PeerState, PeerClass) -> bool,
     ) -> Pick {
         let partners = want
             .sessions
@@ -237,15 +253,22 @@ impl BitswapClient {
 
             let class = if want.skipped.contains(&id) {
                 PeerClass::Silent
+            } else if session.sharing.is_last_resort(&id, want) {
+                PeerClass::of(peer).max(PeerClass::Poor)
             } else {
                 PeerClass::of(peer)
             };
-            if !is_eligible(peer, class) {
+            if !is_eligible(&id, peer, class) {
                 continue;
             }
 
             let bytes = peer.request_bytes(session.known_block_bytes());
-            if !peer.has_capacity(bytes, contended, &self.limits) {
+            let fits = peer.has_capacity(bytes, contended, &self.limits);
+            let has_room = match window {
+                Window::Whole => fits,
+                Window::Shared => session.sharing.has_room(&id, peer, bytes, fits),
+            };
+            if !has_room {
                 best_full = Some(best_full.map_or(class, |best| best.min(class)));
                 continue;
             }
@@ -279,7 +302,13 @@ impl BitswapClient {
         }
     }
 
-    fn request_block(&mut self, peer_id: PeerId, cid: Cid, bytes: Option<usize>, now: Instant) {
+    pub(super) fn request_block(
+        &mut self,
+        peer_id: PeerId,
+        cid: Cid,
+        bytes: Option<usize>,
+        now: Instant,
+    ) {
         let Some(want) = self.wants.get_mut(&cid) else {
             return;
         };
@@ -336,7 +365,7 @@ impl BitswapClient {
             let Some(want) = self
                 .wants
                 .get(&cid)
-                .filter(|want| want.requests.iter().all(unproven))
+                .filter(|want| want.requests.iter().all(unproven) && !want.shared.is_relayed())
             else {
                 continue;
             };
@@ -346,10 +375,10 @@ impl BitswapClient {
             };
 
             let bytes = session.known_block_bytes();
-            let is_eligible = |peer: &PeerState, class: PeerClass| {
+            let is_eligible = |_: &PeerId, peer: &PeerState, class: PeerClass| {
                 class != PeerClass::Silent && !peer.is_unproven()
             };
-            if let Pick::Peer(proven, _) = self.pick(want, session, is_eligible) {
+            if let Pick::Peer(proven, _) = self.pick(want, session, Window::Whole, is_eligible) {
                 self.hedges += 1;
                 self.request_block(proven, cid, bytes, now);
             }
@@ -390,13 +419,13 @@ impl BitswapClient {
         let Some(session) = want.sessions.first().and_then(|s| self.sessions.get(s)) else {
             return;
         };
-        if !session.may_hedge() {
+        if !session.may_hedge() || want.shared.is_relayed() {
             return;
         }
 
         let bytes = session.known_block_bytes();
-        if let Pick::Peer(second, _) =
-            self.pick(want, session, |_, class| class != PeerClass::Silent)
+        let is_eligible = |_: &PeerId, _: &PeerState, class| class != PeerClass::Silent;
+        if let Pick::Peer(second, _) = self.pick(want, session, Window::Whole, is_eligible)
             && self
                 .peers
                 .get(&second)
@@ -534,6 +563,7 @@ impl BitswapClient {
         if reschedule {
             self.schedule(id, now);
         }
+        self.share(id, now);
     }
 
     /// Cancels a want at peers that refused it or sent no presence, so that they can get it again:

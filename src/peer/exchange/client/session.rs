@@ -11,6 +11,7 @@ use super::{
     ClientLimits,
     first_blocks::{CHUNK_BYTES, FRAMING_BYTES},
     http::HttpState,
+    sharing::Sharing,
 };
 use crate::{
     base::{Cid, PeerId},
@@ -88,6 +89,7 @@ pub(super) struct SessionState {
     pub(super) http: HttpState,
     /// Whether the session asks outsiders even on a private node.
     pub(super) asks_outside: bool,
+    pub(super) sharing: Sharing,
 }
 
 impl SessionState {
@@ -119,6 +121,7 @@ impl SessionState {
             request: None,
             http: HttpState::default(),
             asks_outside: false,
+            sharing: Sharing::new(&root),
         }
     }
 
@@ -133,7 +136,7 @@ impl SessionState {
     }
 
     /// Records a delivered block: updates the size estimate and makes `peer` a partner.
-    pub(super) fn record_block(&mut self, peer: PeerId, bytes: u32) {
+    pub(super) fn record_block(&mut self, peer: PeerId, bytes: u32, now: Instant) {
         let sample = f64::from(bytes);
         self.size = if self.has_size_sample {
             self.size + SIZE_WEIGHT * (sample - self.size)
@@ -144,6 +147,11 @@ impl SessionState {
             .size
             .max(f64::from(std::mem::take(&mut self.next_bytes)));
         self.has_size_sample = true;
+
+        if let Some(before) = self.last_block.replace(now) {
+            let gap = now.saturating_duration_since(before);
+            self.sharing.record_block(bytes, gap);
+        }
 
         self.bytes += u64::from(bytes);
         self.add_partner(peer);
@@ -209,9 +217,15 @@ impl SessionState {
         if self.wants.is_empty() {
             return None;
         }
-        [self.next_probe, self.next_search, self.next_round]
-            .into_iter()
-            .flatten()
-            .min()
+        let next_check = self.sharing.next_check();
+        [
+            self.next_probe,
+            self.next_search,
+            self.next_round,
+            next_check,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }

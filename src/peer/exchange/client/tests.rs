@@ -1,5 +1,6 @@
 //! Tests of the Bitswap client against servers, with a simulated clock and network.
 
+mod many_readers;
 mod recovery;
 mod slow;
 

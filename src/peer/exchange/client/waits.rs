@@ -106,6 +106,7 @@ impl BitswapClient {
         peers
             .filter_map(|id| self.peers.get(id)?.last_progress)
             .chain(session.last_block)
+            .chain(session.sharing.last_progress(want))
             .max()
     }
 

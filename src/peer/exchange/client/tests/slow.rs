@@ -169,7 +169,7 @@ fn a_session_with_small_blocks_leaves_capacity_for_one_with_large_blocks() {
         .sessions
         .get_mut(&small)
         .unwrap()
-        .record_block(peer, 16_384);
+        .record_block(peer, 16_384, time::now());
     sim.want_all(small, 0..1_000);
 
     let large = sim.client.open(cid(1_000));
