@@ -1,11 +1,17 @@
 #!/bin/bash
-# Runs no-op tasks without a pause, through a leecher with three masters and two workers, and shows for each minute what that
-# costs the first master. Fails when a task does.
-#   sustained.sh [MINUTES [CLIENTS]]     default 15 and 128
+# Runs no-op tasks without a pause through a leecher, and shows for each minute what that costs the first master. Then NATS
+# JetStream (three copies, synced) runs for as long, with as many workers. Fails when a task is refused or fails.
+#   sustained.sh [MINUTES [CLIENTS [WORK]]]     default 15, 128 and pubsub-stream; benches/tools/load.rs has the kinds of work
+# MEMBERS (12) counts three masters and the leecher. NATS_MINUTES=0 leaves NATS out, which needs Go.
+# shellcheck source=benches/lib.sh
 . "$(dirname "$0")/lib.sh"
-MINUTES=${1:-15} CLIENTS=${2:-128}
+MINUTES=${1:-15} CLIENTS=${2:-128} WORK=${3:-pubsub-stream} MEMBERS=${MEMBERS:-12} PORT=$((20000 + $$ % 9000))
+NATS_MINUTES=${NATS_MINUTES:-$MINUTES}
+
 start_cluster
-start_daemon w2 --dht-namespace bench-$$ --join "${SWARM_OF[m1]}" --token "$(token worker)" || exit 1
+for ((member = 5; member < MEMBERS; member++)); do
+  start_daemon "w$member" --dht-namespace bench-$$ --join "${SWARM_OF[m1]}" --token "$(token worker)" || exit 1
+done
 written() { awk '/^write_bytes/ {print $2}' "/proc/${PID_OF[m1]}/io"; }
 
 echo "<!-- $(machine) -->"
@@ -13,9 +19,21 @@ echo "| minute | tasks a second | p99, ms | a master's anonymous memory, MiB | i
 echo "|---|---|---|---|---|---|---|"
 for ((minute = 1; minute <= MINUTES; minute++)); do
   before=$(written)
-  figures=$("$TOOLS" load "$(http_of l1)" tasks "$CLIENTS" 60) || exit 1
+  figures=$("$TOOLS" load "$(http_of l1)" "$WORK" "$CLIENTS" 60) || exit 1
   memory=$(awk '/^RssAnon/ {print int($2 / 1024)}' "/proc/${PID_OF[m1]}/status")
   repo=$(du -sm "${REPO_OF[m1]}" 2>/dev/null | cut -f1)
   term=$(kit m1 cluster status --format json | jq .term)
   echo "| $minute | ${figures/ / | } | $memory | $repo | $((($(written) - before) >> 20)) | $term |"
+done
+
+[ "$NATS_MINUTES" -gt 0 ] || exit 0
+kill "${PID_OF[@]}"
+(cd "$ROOT/benches/nats" && go build -o "$SCRATCH/nats" .) || exit 1
+nats() { "$SCRATCH/nats" "$@" >>"$SCRATCH/nats.log" 2>&1 & PIDS+=("$!"); }
+for n in 0 1 2; do nats server $n $PORT "$SCRATCH/nats-$n"; done
+for ((member = 4; member < MEMBERS; member++)); do nats prefetching "nats://127.0.0.1:$((PORT + member % 3))"; done
+
+for ((minute = 1; minute <= NATS_MINUTES; minute++)); do
+  figures=$("$SCRATCH/nats" load "nats://127.0.0.1:$((PORT + 2))" "$CLIENTS" 60) || exit 1
+  echo "| NATS, $minute | ${figures/ / | } | | | | |"
 done

@@ -7,6 +7,7 @@
 //! - `pubsub`: as `receipts`, but the daemon publishes them;
 //! - `batches`, `pubsub-batches`: as `tasks` and `pubsub`, with as many tasks at a time, but 32 in
 //!   each request;
+//! - `stream`, `pubsub-stream`: the same through the route that answers for each task as it ends;
 //! - `pins`, `churn`: new pins of the cluster, or in turns a new pin and its removal;
 //! - `ipfs-cluster`: new pins at the REST API of IPFS Cluster.
 
@@ -21,12 +22,14 @@ use serde_json::json;
 
 use crate::Fail;
 
-const WORK: [&str; 8] = [
+const WORK: [&str; 10] = [
     "tasks",
     "receipts",
     "pubsub",
     "batches",
     "pubsub-batches",
+    "stream",
+    "pubsub-stream",
     "pins",
     "churn",
     "ipfs-cluster",
@@ -48,9 +51,29 @@ async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
     }
 }
 
+#[derive(Deserialize)]
+struct StreamLine {
+    ended: Option<TaskReply>,
+}
+
+async fn stream(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
+    let request =
+        json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait": true});
+    let mut lines = client.post_lines("/api/v1/tasks/stream", &request).await?;
+
+    let mut completed = 0;
+    while let Some(StreamLine { ended }) = lines.next().await? {
+        completed += usize::from(ended.is_some_and(|task| task.state == "completed"));
+    }
+    if completed < size {
+        return Err(format!("only {completed} of {size} tasks have completed").into());
+    }
+    Ok(())
+}
+
 async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
     let request = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
-    let mut task: TaskReply = client.post_json("/api/v1/tasks", &request).await?;
+    let mut task: TaskReply = client.post_tasks("/api/v1/tasks", &request).await?;
     if task.outcome_index.is_none() {
         task = client.task_wait(&task.id).await?;
     }
@@ -85,7 +108,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         }
         _ => return Err(format!("usage: load API_URL {} CLIENTS SECONDS", WORK.join("|")).into()),
     };
-    let size = if work.ends_with("batches") {
+    let size = if work.ends_with("batches") || work.ends_with("stream") {
         clients.clamp(1, BATCH_TASKS)
     } else {
         1
@@ -106,6 +129,8 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
                 "pubsub" => task(&client, false, None).await?,
                 "batches" => batch(&client, true, size).await?,
                 "pubsub-batches" => batch(&client, false, size).await?,
+                "stream" => stream(&client, true, size).await?,
+                "pubsub-stream" => stream(&client, false, size).await?,
                 "ipfs-cluster" => {
                     // The client takes static routes, and this process ends in seconds.
                     client

@@ -104,10 +104,14 @@ export async function connect (address, tokenText) {
   /** Returns the verified outcome of a task, or throws if it is refused. `input` is a CID. */
   async function run ({ kind, input, params = {}, lifeMs = 3_600_000, onProgress = () => {} }) {
     const sorted = Object.entries(params).sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b)))
+
+    // The time in the nonce makes the task transient, so that a flow of tasks never fills the cluster.
+    const nonce = randomBytes(16)
+    nonce.writeBigUInt64BE(BigInt(Date.now()))
     const spec = {
       cluster: token.cluster,
       author: certificate.peer,
-      nonce: randomBytes(16),
+      nonce,
       kind,
       input: input?.bytes ?? null,
       params: new Map(sorted),

@@ -335,8 +335,10 @@ func main() {
 		}
 	}
 
+	// The time in the nonce makes the task transient, so that a flow of tasks never fills the cluster.
+	nonce := append(binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixMilli())), random(8)...)
 	spec := taskSpec{
-		Cluster: admits.Cluster, Author: []byte(self.ID()), Nonce: random(16), Kind: *kind, Params: with.encode(),
+		Cluster: admits.Cluster, Author: []byte(self.ID()), Nonce: nonce, Kind: *kind, Params: with.encode(),
 		NotAfterMs: uint64(time.Now().Add(time.Hour).UnixMilli()),
 	}
 	if *input != "" {

@@ -2,6 +2,7 @@
 import { type Abortable, Api, type ClientOptions, type Routes, type Schemas, type UploadOptions } from './api.js'
 import { IPFSError } from './errors.js'
 import { asOptions, checked, checkedFor } from './options.js'
+import { type NewTask, TaskCalls } from './tasks.js'
 import type { Content, Entry } from './upload.js'
 
 type Query<R extends keyof Routes> = Routes[R]['request'] extends { query?: infer Q }
@@ -52,10 +53,12 @@ const hasKind = (error: unknown, ...kinds: IPFSError['kind'][]) =>
 export class IPFSClient {
   /** Calls any route. */
   readonly api: Api
+  readonly #tasks: TaskCalls
 
   /** Takes options, or the node's address and then the other options. */
   constructor(options?: ClientOptions | string | URL, others?: Omit<ClientOptions, 'apiUrl'>) {
     this.api = new Api(options, others)
+    this.#tasks = new TaskCalls(this.api)
   }
 
   /** Adds and pins one file. */
@@ -171,13 +174,24 @@ export class IPFSClient {
     await this.api.call('POST /api/v2/cluster/pins/rm', { body: { cids: [cid], owner }, signal })
   }
 
+  /** Resolves when a master has accepted the task. Calls that overlap share a request. */
+  async submitTask(task: NewTask, options: Abortable = {}): Promise<Schemas['TaskReply']> {
+    return this.#tasks.submit(task, checked(options).signal)
+  }
+
+  /** Resolves when a task has ended, so check its `state`. Calls that overlap share a request. */
+  async waitTask(id: string, options: Abortable = {}): Promise<Schemas['TaskReport']> {
+    return this.#tasks.wait(id, checked(options).signal)
+  }
+
   /** Submits up to 1,000 tasks. Each is accepted or refused on its own, so check `accepted`. */
   async submitTasks(
     tasks: NonNullable<Body<'POST /api/v2/tasks/batch'>['tasks']>,
     options: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
   ): Promise<Schemas['BatchReply']> {
     const { signal, ...rest } = asOptions(options)
-    return this.api.call('POST /api/v2/tasks/batch', { body: { direct: true, ...rest, tasks }, signal })
+    const body = { direct: true, ...rest, tasks }
+    return this.api.call('POST /api/v2/tasks/batch', { query: { transient: true }, body, signal })
   }
 
   /** Hands a job to the cluster, where it outlives this program. */

@@ -2821,6 +2821,24 @@ export interface components {
       /** Unpinned blocks that users added or fetched from outside; garbage collection removes them */
       user_bytes: number
     }
+    /** The error that a request for this task alone would get. */
+    StreamError: {
+      /** Its kind, such as `denied`. After `timeout` or `offline`, the task may have been accepted. */
+      kind: string
+      /** What has failed, and why. */
+      message: string
+    }
+    /** What has happened to one task. It has one of `accepted`, `ended` and `error`. */
+    StreamLine: {
+      /** The task, which a master has accepted. */
+      accepted?: components['schemas']['TaskReply'] | null
+      /** The task, which has completed or ended otherwise. Only those of `follow` have all keys. */
+      ended?: components['schemas']['TaskReport'] | null
+      /** Why nothing more is reported about the task. */
+      error?: components['schemas']['StreamError'] | null
+      /** The task's position in `tasks`, from 0. Those of `follow` continue the count. */
+      index: number
+    }
     /** Lines of text, as in the reply of `swarm/connect`. */
     Strings: {
       /** The lines of text. */
@@ -7626,6 +7644,10 @@ export interface components {
       /** Submit a task */
       'POST /api/v2/tasks': {
         request: {
+          query?: {
+            /** Lets a cluster with a million task records delete those of completed tasks early, in place of refusing new ones */
+            transient?: boolean
+          }
           /** The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
             /**
@@ -7672,6 +7694,10 @@ export interface components {
       /** Submit up to 1,000 tasks */
       'POST /api/v2/tasks/batch': {
         request: {
+          query?: {
+            /** Lets a cluster with a million task records delete those of completed tasks early, in place of refusing new ones */
+            transient?: boolean
+          }
           /** Tasks to submit together. */
           body: {
             /**
@@ -7846,6 +7872,61 @@ export interface components {
           }
         }
         json: components['schemas']['TaskReport']
+      }
+      /** Submit and follow up to 1,000 tasks */
+      'POST /api/v2/tasks/stream': {
+        request: {
+          /** Tasks to submit and to follow: 1 to 1,000 in all. */
+          body: {
+            /**
+             * Sends the tasks to a master instead of publishing them.
+             * @default false
+             */
+            direct?: boolean
+            /**
+             * The IDs of earlier tasks, whose ends are reported.
+             * @default []
+             */
+            follow?: string[]
+            /**
+             * The tasks to submit.
+             * @default []
+             */
+            tasks?: {
+              /**
+               * CID of the input.
+               * @default null
+               */
+              input?: string | null
+              /** The kind of task. */
+              kind: string
+              /**
+               * Parameters of the task.
+               * @default {}
+               */
+              params?: {
+                [key: string]: string
+              }
+              /**
+               * Each priority level moves the task ten turns forward in the queue.
+               * @default 0
+               */
+              priority?: number
+            }[]
+            /**
+             * Time limit for accepting the tasks, in milliseconds; also sets their deadline, which is 1 to
+             *     24 hours.
+             * @default null
+             */
+            timeout_ms?: number | null
+            /**
+             * Reports the ends of `tasks` too.
+             * @default false
+             */
+            wait?: boolean
+          }
+        }
+        line: components['schemas']['StreamLine']
       }
       /** Wait for a task's end */
       'GET /api/v2/tasks/wait': {

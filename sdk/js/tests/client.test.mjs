@@ -190,3 +190,39 @@ test('cluster pins, jobs and tasks', async () => {
   const { accepted, tasks } = await client.submitTasks([{ kind: 'noop' }, { kind: 'No Kind' }], { wait_ms: 20_000 })
   assert.deepEqual([accepted, ...tasks.map(({ state }) => state)], [1, 'completed', 'refused'])
 })
+
+test('calls about tasks that overlap share a request', async (context) => {
+  const { mock } = context.mock.method(globalThis, 'fetch')
+  const paths = () => mock.calls.map(({ arguments: [url] }) => url.pathname.replace('/api/v2/', ''))
+
+  const lone = await client.waitTask((await client.submitTask({ kind: 'noop' })).id)
+  assert.deepEqual(paths(), ['tasks', 'tasks/wait', 'tasks/status'])
+
+  mock.resetCalls()
+  const accepted = await Promise.all(Array.from({ length: 50 }, () => client.submitTask({ kind: 'noop' })))
+  const ended = await Promise.all(accepted.map(({ id }) => client.waitTask(id)))
+  assert.deepEqual(paths(), ['tasks/stream', 'tasks/stream'])
+  assert.deepEqual(
+    ended.map(({ id, state }) => [id, state]),
+    accepted.map(({ id }) => [id, 'completed']),
+  )
+  assert.deepEqual(Object.keys(ended[0]), Object.keys(lone))
+})
+
+test('each call that shares a request has its own error and signal', async () => {
+  const { id } = await client.submitTask({ kind: 'noop', params: { 'ipfs-kit.needs': 'absent' } })
+  const results = async (...calls) =>
+    (await Promise.allSettled(calls)).map(({ value, reason }) => value?.state ?? reason.kind ?? reason.name)
+
+  const stopped = new AbortController()
+  const first = client.submitTask({ kind: 'noop' }).finally(() => stopped.abort())
+  const others = [
+    client.submitTask({ kind: 'No Kind' }),
+    client.waitTask('?'),
+    client.waitTask(id, { signal: stopped.signal }),
+  ]
+  assert.deepEqual(await results(first, ...others), ['pending', 'invalid', 'invalid', 'AbortError'])
+
+  const malformed = [0, 1000].map((priority) => client.submitTask({ kind: 'noop', priority }))
+  assert.deepEqual(await results(...malformed), ['pending', 'invalid'])
+})

@@ -3,13 +3,15 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
 use super::tasks::{MIN_TASK_LIFETIME, wait_ms};
 use crate::base::{Cid, Kind};
+use crate::cluster::link::{Link, rpc::PROTOCOL_1_5};
 use crate::cluster::model::{
     Receipt, TaskId, TaskRecord, TaskSpec, refused, spec::check_author, view::Via,
 };
+use crate::cluster::state::FULL_RETENTION_LEVEL;
 use crate::cluster::tasks::{
     Submitter,
     batch_calls::{self, Call, Ticket},
@@ -36,6 +38,15 @@ pub struct BatchOptions {
     pub wait: Option<Duration>,
     /// Whether receipts are needed even where a master could answer with records, which is faster.
     pub needs_receipts: bool,
+    /// Whether a full cluster may delete the records of the completed tasks early.
+    pub is_transient: bool,
+}
+
+/// A task that has been queued for the masters.
+pub struct Submission {
+    pub id: TaskId,
+    /// Repeats the submission as needed, and waits as the options say.
+    pub accepted: BoxFuture<'static, Result<Accepted, ClusterError>>,
 }
 
 /// The result of an accepted submission: its receipts, or the task's record.
@@ -63,6 +74,18 @@ impl Cluster {
         tasks: Vec<NewTask>,
         options: BatchOptions,
     ) -> Result<Vec<(TaskId, Result<Accepted, ClusterError>)>, ClusterError> {
+        let submissions = self.submit_each(tasks, options).await?;
+        let result = async |Submission { id, accepted }| (id, accepted.await);
+        Ok(join_all(submissions.into_iter().map(result)).await)
+    }
+
+    /// As [`Cluster::submit_batch`], for a caller that waits for each task separately.
+    #[doc(hidden)]
+    pub async fn submit_each(
+        &self,
+        tasks: Vec<NewTask>,
+        options: BatchOptions,
+    ) -> Result<Vec<Submission>, ClusterError> {
         let author = &self.services()?.submitter;
         let link = &author.link;
         link.clock.settled().await;
@@ -72,6 +95,8 @@ impl Cluster {
             link.certificate().verify(&link.cluster, link.log_ms())?;
         }
 
+        let is_transient =
+            options.wait.is_some() || options.is_transient && keeps_records_until_full(link);
         let mut checked = Vec::with_capacity(tasks.len());
         let mut valid = Vec::with_capacity(tasks.len());
         for NewTask {
@@ -89,7 +114,7 @@ impl Cluster {
                 params,
                 options.timeout.max(MIN_TASK_LIFETIME),
             );
-            let spec = if options.wait.is_some() {
+            let spec = if is_transient {
                 spec.transient(link.log_ms())
             } else {
                 spec
@@ -104,17 +129,16 @@ impl Cluster {
         }
 
         let mut queued = enqueue(author, valid, options).into_iter();
-        let mut following = Vec::with_capacity(checked.len());
-        for (task, verdict) in checked {
+        let mut submissions = Vec::with_capacity(checked.len());
+        for (id, verdict) in checked {
             let queued = verdict.map(|()| queued.next().expect("each valid task was queued"));
-            following.push(async move {
-                match queued {
-                    Ok(queued) => (task, self.follow_task(author, task, queued, options).await),
-                    Err(error) => (task, Err(error)),
-                }
-            });
+            let cluster = self.clone();
+            let author = author.clone();
+            let accepted =
+                Box::pin(async move { cluster.follow_task(&author, id, queued?, options).await });
+            submissions.push(Submission { id, accepted });
         }
-        Ok(join_all(following).await)
+        Ok(submissions)
     }
 
     /// Waits for a queued task to be accepted, and for its end if the options say so.
@@ -152,6 +176,21 @@ impl Cluster {
             accepted,
             outcome: outcome.map(Box::new),
         })
+    }
+}
+
+/// Whether the leader deletes transient tasks only when it would otherwise refuse new ones. Earlier
+/// releases begin at a quarter of that, where callers that do not wait could rely on their records.
+fn keeps_records_until_full(link: &Link) -> bool {
+    match &link.master {
+        Some(master) => {
+            let level = master.raft.state().level();
+            level.is_ok_and(|level| level >= FULL_RETENTION_LEVEL)
+        }
+        None => {
+            let leader = link.candidates(None).first().copied();
+            leader.is_some_and(|leader| link.net.peers().speaks(&leader, PROTOCOL_1_5))
+        }
     }
 }
 

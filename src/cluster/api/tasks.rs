@@ -35,6 +35,9 @@ pub(super) fn wait_ms(wait: Duration) -> u32 {
 /// The minimum time from a task's submission to its deadline.
 pub(super) const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);
 
+/// How long one of many followed tasks is asked about before the next has its turn.
+const FOLLOW_TURN: Duration = Duration::from_secs(5);
+
 impl Cluster {
     /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline
     /// is `timeout` from now, but at least an hour and at most 24 hours.
@@ -130,6 +133,41 @@ impl Cluster {
             published.specs.remove(&task);
         }
         outcome
+    }
+
+    /// As [`Cluster::wait_outcome`] without a time limit, for one of any number of tasks. They take
+    /// turns at the masters, which hold few waits of one member.
+    #[doc(hidden)]
+    pub async fn follow_outcome(&self, task: TaskId) -> Result<Receipt, ClusterError> {
+        loop {
+            let author = self.settled_services().await?.submitter.clone();
+            let _turn = tokio::select! {
+                biased;
+                // The receipt of a published task arrives by itself.
+                _ = author.receipts.wait(&task, |receipts| receipts.outcome) => None,
+                turn = author.follow_turns.acquire() => turn.ok(),
+            };
+
+            match self.wait_outcome(task, FOLLOW_TURN).await {
+                Err(ClusterError::Timeout { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// The record of a task whose outcome receipt has arrived, for one of any number of tasks.
+    #[doc(hidden)]
+    pub async fn ended_task(&self, task: TaskId) -> Result<TaskRecord, ClusterError> {
+        let author = self.services()?.submitter.clone();
+        let _permit = author.inquiries.acquire().await;
+
+        // The master that answers may not have applied the end yet.
+        let mut record = self.task(task).await?;
+        while !record.state.is_final() {
+            let change = self.task_change(task, record.changed_index, FOLLOW_TURN);
+            record = change.await?;
+        }
+        Ok(record)
     }
 
     /// A task's record, as a master has it.

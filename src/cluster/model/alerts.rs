@@ -231,8 +231,8 @@ pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
         .unwrap_or_default();
     let message = format!(
         "the cluster has reached its limit of task records{refused}: a record is deleted an hour \
-         after its task's deadline; submit large numbers of tasks as jobs or with `wait_ms`, so \
-         that their records are deleted sooner"
+         after its task's deadline, or two minutes after a transient task has completed; the tasks \
+         of jobs, and of the current command line and SDKs, are transient"
     );
     alert("tasks-full", None, message)
 }

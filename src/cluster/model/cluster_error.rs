@@ -76,7 +76,7 @@ pub enum ClusterError {
     /// The task is not known.
     #[error(
         "no task {task} is known to the cluster: check the id; the records of finished tasks are \
-         eventually deleted"
+         eventually deleted, and those of completed ones within minutes if the cluster has a million"
     )]
     NoTask {
         /// The task's id.

@@ -83,10 +83,9 @@ impl TaskSpec {
             .or(self.input)
     }
 
-    /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. The
-    /// author of a transient task waits for its outcome, so a busy cluster may delete its record
-    /// early. Its nonce begins with this time, as a big-endian u64 at most 24 hours before the
-    /// deadline.
+    /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. A
+    /// full cluster may delete its record early. Its nonce begins with this time, as a big-endian
+    /// u64 at most 24 hours before the deadline.
     pub fn transient_since(&self) -> Option<u64> {
         let created_ms = u64::from_be_bytes(*self.nonce.first_chunk()?);
         (self.not_after_ms.checked_sub(created_ms)? <= MAX_LIFE_MS).then_some(created_ms)

@@ -45,7 +45,8 @@ pub use error::StateError;
 pub use level::FEATURE_LEVEL;
 pub use level::HOLDS_LEVEL;
 pub(crate) use level::{
-    AUTHORS_LEVEL, PRIVACY_LEVEL, REKEY_LEVEL, REWIND_LEVEL, ROWS_LEVEL, SPLIT_LEVEL, UNDO_LEVEL,
+    AUTHORS_LEVEL, FULL_RETENTION_LEVEL, PRIVACY_LEVEL, REKEY_LEVEL, REWIND_LEVEL, ROWS_LEVEL,
+    SPLIT_LEVEL, UNDO_LEVEL,
 };
 pub(crate) use member_cache::MemberCache;
 pub(crate) use members::{NewEpoch, begin_epoch};
@@ -66,7 +67,7 @@ pub const MAX_LIVE_TASKS: u64 = 100_000;
 /// The limit of task records, ended tasks included, without the reserve for authors that have few.
 pub const MAX_TASKS: u64 = 1_000_000;
 /// Task records beyond [`MAX_TASKS`] that are reserved for authors that have few.
-const RESERVED_TASKS: u64 = 100_000;
+pub(crate) const RESERVED_TASKS: u64 = 100_000;
 /// The limit of pin records.
 pub const MAX_PINS: u64 = 10_000_000;
 /// The limit of current members.

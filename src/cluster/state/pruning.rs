@@ -20,8 +20,9 @@ use crate::{
     cluster::model::{TaskId, TaskRecord, TaskSpec, TaskState},
 };
 
-/// The leader prunes while there are more task records than this.
-pub(crate) const PRUNE_ABOVE: u64 = if cfg!(test) { 20 } else { 250_000 };
+/// The leader prunes while there are more task records than this. So a record is deleted early only
+/// where the cluster would otherwise refuse a task.
+pub(crate) const PRUNE_ABOVE: u64 = if cfg!(test) { 20 } else { super::MAX_TASKS };
 /// A record is kept at least this long after the task's creation and end, in milliseconds: twice
 /// the default time for which an author repeats its submission.
 pub(super) const TRANSIENT_KEPT_MS: u64 = 120_000;

@@ -23,6 +23,8 @@ use crate::cluster::state::{Command, PinId, Reply, Request};
 
 /// The maximum number of concurrent requests about single tasks of a batch; each takes a stream.
 const MAX_INQUIRIES: usize = 16;
+/// A quarter of the waits that a master holds for one leecher.
+const MAX_FOLLOW_TURNS: usize = 128;
 
 /// Submits tasks and collects their receipts, on every member.
 pub struct Submitter {
@@ -34,7 +36,9 @@ pub struct Submitter {
     /// Specs to send to a master.
     pub(super) calls: Queue<Call, Answer>,
     /// Enforces [`MAX_INQUIRIES`].
-    pub(super) inquiries: Semaphore,
+    pub(in crate::cluster) inquiries: Semaphore,
+    /// Limits the followed tasks that masters are asked about at once.
+    pub(in crate::cluster) follow_turns: Semaphore,
     /// `Some` on masters only.
     pub server: Option<Arc<TaskServer>>,
 }
@@ -47,6 +51,7 @@ impl Submitter {
             specs: Queue::new(),
             calls: Queue::new(),
             inquiries: Semaphore::new(MAX_INQUIRIES),
+            follow_turns: Semaphore::new(MAX_FOLLOW_TURNS),
             server,
         }
     }

@@ -41,6 +41,8 @@ const BUSY_BACKOFF: Backoff = Backoff {
 const PENDING_REASON_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a master may hold one request for an outcome.
 const OUTCOME_WAIT_MS: u32 = 5_000;
+/// The shortest time limit of such a request. One that is cut short looks like a lack of masters.
+const MIN_OUTCOME_TIMEOUT: Duration = Duration::from_millis(2 * OUTCOME_WAIT_MS as u64);
 /// A spec is not republished once its deadline is this close.
 const EXPIRY_MARGIN_MS: u64 = 1_000;
 
@@ -378,7 +380,8 @@ pub(in crate::cluster) async fn outcome_of(
                 task,
                 wait_ms: OUTCOME_WAIT_MS.min(MAX_WAIT_MS),
             };
-            match Box::pin(call_master(&author.link, request, limit)).await {
+            let call = call_master(&author.link, request, limit.max(MIN_OUTCOME_TIMEOUT));
+            match Box::pin(call).await {
                 Ok(RpcResponse::Receipt(receipt)) => {
                     verify_receipt(&author.link, &receipt)?;
                     if receipt.body.task() == task {

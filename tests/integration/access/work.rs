@@ -87,6 +87,10 @@ fn a_task_needs_the_scope_of_the_direct_call() {
             "POST /api/v2/tasks/batch",
             &batch.to_string(),
         );
+
+        let stream = json!({"tasks": [{"kind": kind, "input": cid}]}).to_string();
+        let (.., line) = call(&master, &tasks, "POST /api/v2/tasks/stream", &stream);
+        assert!(line.contains(&format!("needs the scope {scope}")), "{line}");
     }
 
     assert_eq!(

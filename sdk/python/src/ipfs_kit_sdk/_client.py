@@ -19,7 +19,8 @@ from ._jobs import task_params
 from ._map import MapCalls
 from ._references import Resolver, is_reference
 from ._registry import AsyncRegistry
-from ._session import PAUSES, Json, Request, Session, duration, words
+from ._session import PAUSES, Json, Request, Session, words
+from ._tasks import TaskCalls
 from .errors import InvalidError, NotFoundError, OfflineError, TaskError
 
 if TYPE_CHECKING:
@@ -300,8 +301,8 @@ class AsyncIPFSClient(Base, MapCalls):
         priority: int = 0,
     ) -> Json:
         """Returns the task, with its `id`, once a master has accepted it."""
-        body = {"kind": kind, "input": input, "params": task_params(params, needs), "priority": priority, "direct": True}
-        return await self._session.call(Request("POST /api/v2/tasks", body=body | {"timeout_ms": round(self._session.timeout * 1000)}))
+        task = {"kind": kind, "input": input, "params": task_params(params, needs), "priority": priority}
+        return await TaskCalls.of(self._session).submit(task)
 
     async def submit_tasks(self, tasks: Sequence[Mapping[str, Any]]) -> list[Json]:
         """Submits up to 1,000 tasks, each with the arguments of `submit_task` as keys, and returns them in order.
@@ -313,7 +314,7 @@ class AsyncIPFSClient(Base, MapCalls):
             order["params"] = task_params(order.get("params"), order.pop("needs", ()))
 
         body = {"tasks": orders, "direct": True, "timeout_ms": round(self._session.timeout * 1000)}
-        reply = await self._session.call(Request("POST /api/v2/tasks/batch", body=body))
+        reply = await self._session.call(Request("POST /api/v2/tasks/batch", {"transient": True}, body=body))
         if failed := [task for task in reply["tasks"] if task["error_kind"]]:
             raise TaskError(f"{len(failed)} of {len(orders)} tasks were not accepted, the first with: {failed[0]['error']}", reply)
         return list(reply["tasks"])
@@ -324,8 +325,7 @@ class AsyncIPFSClient(Base, MapCalls):
 
     async def wait_task(self, id: str, *, timeout: float = 86_400) -> Json:
         """The completed task, with the CID `result`. Any other end raises `TaskError`."""
-        await self._session.call(Request("GET /api/v2/tasks/wait", {"id": id, "timeout": duration(timeout)}, unlimited=True))
-        task = await self.task_status(id)
+        task = await TaskCalls.of(self._session).wait(id, timeout)
         if task["state"] != "completed":
             raise TaskError(f"task {id} did not complete: {task['error'] or task['state']}", task)
         return task

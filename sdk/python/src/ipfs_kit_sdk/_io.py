@@ -6,8 +6,10 @@ The rest is written once, as coroutines. Over `BlockingIO` they never suspend, s
 import asyncio
 import os
 import ssl
+import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from concurrent.futures import Future
 from typing import Any, Generic, TypeVar, cast
 
 import httpx
@@ -71,6 +73,12 @@ class BlockingIO:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        threading.Thread(target=finish, args=[work], daemon=True).start()
+
+    async def result(self, future: Future[T], seconds: float) -> T:
+        return future.result(min(seconds, threading.TIMEOUT_MAX))
+
     async def close(self) -> None:
         for pool in self._pools.take():
             pool.close()
@@ -80,6 +88,7 @@ class AsyncIO:
     def __init__(self, ca_file: str | None) -> None:
         self.ca_file = ca_file
         self._pools = Pools(httpx.AsyncHTTPTransport, ca_file)
+        self._spawned: set[asyncio.Task[None]] = set()
 
     async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
         return await self._pools.get(node).handle_async_request(request)
@@ -101,6 +110,18 @@ class AsyncIO:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._spawned.add(task)
+        task.add_done_callback(self._spawned.discard)
+
+    async def result(self, future: Future[T], seconds: float) -> T:
+        return await asyncio.wait_for(asyncio.wrap_future(future), seconds)
+
     async def close(self) -> None:
+        for task in self._spawned:
+            task.cancel()
+        await asyncio.gather(*self._spawned, return_exceptions=True)
+
         for pool in self._pools.take():
             await pool.aclose()

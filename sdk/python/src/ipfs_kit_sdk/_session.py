@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import httpx
 
@@ -15,6 +15,9 @@ from ._address import Address
 from ._form import Form
 from ._io import AsyncIO, BlockingIO
 from ._metrics import Metrics
+
+if TYPE_CHECKING:
+    from ._tasks import TaskCalls
 
 Json = dict[str, Any]
 
@@ -79,11 +82,13 @@ class Session:
         self._current: Address | None = None
         self._tokens = tokens
         self.metrics = Metrics()
+        self.task_calls: dict[int, TaskCalls] = {}
+        """By process ID."""
 
     async def call(self, request: Request) -> Json:
         """The reply's object; `{"items": …}` for a list."""
         body = b"".join([piece async for piece in self.stream(request, whole=True)])
-        reply = _decode(body or b"{}")
+        reply = decode(body or b"{}")
         return reply if isinstance(reply, dict) else {"items": reply}
 
     async def command_variables(self) -> dict[str, str]:
@@ -111,7 +116,7 @@ class Session:
             async for piece in pieces:
                 *lines, rest = (rest + piece).split(b"\n")
                 for line in filter(None, lines):
-                    yield _decode(line)
+                    yield decode(line)
 
     async def stream(self, request: Request, whole: bool = False) -> AsyncGenerator[bytes, None]:
         """The reply's body. Nothing is repeated after the first piece, which with `whole` is the only one."""
@@ -221,7 +226,7 @@ class Session:
         )
 
 
-def _decode(body: bytes) -> Any:
+def decode(body: bytes) -> Any:
     try:
         return json.loads(body)
     except ValueError:

@@ -11,10 +11,10 @@ use std::{
 use clap::Args;
 use serde::Deserialize;
 
-use super::{need, state_of, wait_for_end, with_needs, with_waiting_line};
+use super::{need, outcomes::Outcomes, state_of, wait_for_end, with_needs, with_waiting_line};
 use crate::{
     base::{
-        HasKind, Kind, cid,
+        HasKind, Kind, alongside, cid,
         retry::{self, Retry},
         spawn_blocking, text_file,
     },
@@ -91,23 +91,31 @@ pub(super) async fn run(
     // The tasks that were submitted are shown after a failure or an interruption too.
     let mut stop = Stop::listen()?;
     let mut batch = BatchReply::default();
-    let mut result = submit(
-        requests,
-        args.direct,
-        &mut batch,
-        &mut stop,
-        client,
-        context,
-    )
-    .await;
-    if result.is_ok() && args.wait {
-        result = tokio::select! {
-            waited = wait(&mut batch, client, context) => waited,
+    let (outcomes, backlog) = Outcomes::new();
+    let running = async {
+        submit(
+            requests,
+            args.direct,
+            &mut batch,
+            &outcomes,
+            &mut stop,
+            client,
+            context,
+        )
+        .await?;
+        if !args.wait {
+            return Ok(());
+        }
+
+        tokio::select! {
+            waited = wait(&mut batch, &outcomes, client, context) => waited,
             () = stop.wait() => Err(Failure::new(
                 "interrupted; the tasks continue, and their states may have changed",
             )),
-        };
-    }
+        }
+    };
+    let collecting = args.wait.then(|| outcomes.collect(backlog, client));
+    let result = alongside(running, collecting).await;
 
     for BatchEntry { task, .. } in &mut batch.tasks {
         for cid in task.input.iter_mut().chain(&mut task.result) {
@@ -251,6 +259,7 @@ async fn submit(
     requests: Vec<Vec<BatchTask>>,
     direct: bool,
     batch: &mut BatchReply,
+    outcomes: &Outcomes,
     stop: &mut Stop,
     client: &Client,
     context: &Context,
@@ -286,7 +295,7 @@ async fn submit(
         };
 
         let submitting =
-            retry_while_busy(|| client.post_json::<BatchReply>("/api/v1/tasks/batch", &order));
+            retry_while_busy(|| client.post_tasks::<BatchReply>("/api/v1/tasks/batch", &order));
         let submitting = with_waiting_line(context, "a master to accept the tasks", submitting);
         let answer = tokio::select! {
             answer = submitting => answer,
@@ -297,6 +306,11 @@ async fn submit(
             _ => in_doubt(&error.to_string()),
         })?;
 
+        let accepted = reply
+            .tasks
+            .iter()
+            .filter(|entry| entry.error_kind.is_none());
+        outcomes.follow(accepted.map(|entry| entry.task.id.clone()).collect());
         batch.accepted += reply.accepted;
         batch.tasks.extend(reply.tasks);
     }
@@ -305,7 +319,12 @@ async fn submit(
 
 /// Waits for each accepted task. Once a wait has failed, only reads the current states of the
 /// remaining tasks.
-async fn wait(batch: &mut BatchReply, client: &Client, context: &Context) -> Result<(), Failure> {
+async fn wait(
+    batch: &mut BatchReply,
+    outcomes: &Outcomes,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     let mut failure = None;
 
     for BatchEntry { task, .. } in batch
@@ -313,8 +332,8 @@ async fn wait(batch: &mut BatchReply, client: &Client, context: &Context) -> Res
         .iter_mut()
         .filter(|entry| entry.error_kind.is_none())
     {
-        let mut latest = None;
-        if failure.is_none() {
+        let mut latest = outcomes.take(&task.id);
+        if latest.is_none() && failure.is_none() {
             match wait_for_end(client, context, &task.id).await {
                 Ok(outcome) => latest = Some(outcome),
                 Err(error) => failure = Some(error),

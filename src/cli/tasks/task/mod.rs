@@ -2,6 +2,7 @@
 
 mod batch;
 mod control;
+mod outcomes;
 
 use std::{collections::BTreeMap, future::pending, path::PathBuf, time::Duration};
 
@@ -168,7 +169,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 
 /// Submits a task.
 async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
-    client.post_json("/api/v1/tasks", order).await
+    client.post_tasks("/api/v1/tasks", order).await
 }
 
 pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {

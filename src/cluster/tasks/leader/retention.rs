@@ -1,6 +1,6 @@
-//! Retention of task records: prunes the transient tasks of the authors that have many records. At
-//! [`MAX_TASKS`] it refuses these authors, so that the reserve beyond that limit is left to the
-//! others.
+//! Retention of task records: beyond [`MAX_TASKS`], prunes the transient tasks of the authors that
+//! have many records. When that is not enough it refuses these authors, so that the reserve beyond
+//! that limit is left to the others.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::cluster::model::{
 };
 use crate::cluster::raft::{Raft, State};
 use crate::cluster::settings;
-use crate::cluster::state::{Command, MAX_TASKS, PRUNE_ABOVE, Request, StateError};
+use crate::cluster::state::{Command, MAX_TASKS, PRUNE_ABOVE, RESERVED_TASKS, Request, StateError};
 
 /// The interval between checks, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 2_000;
@@ -82,8 +82,8 @@ fn top_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
     Ok(authors)
 }
 
-/// Prunes the records that are due. If `max_records` or more are left, returns the authors to
-/// refuse.
+/// Prunes the records that are due. If `max_records` or more are left, and pruning cannot keep
+/// their number there, returns the authors to refuse.
 async fn prune_to_limit(
     raft: &Raft,
     max_records: u64,
@@ -119,7 +119,11 @@ async fn prune_to_limit(
         }
     }
 
-    Ok((records()? >= max_records).then_some(authors))
+    // Under a steady flow the number stays near the limit, and new tasks take it above at once.
+    let left = records()?;
+    let keeps_up = left < max_records + RESERVED_TASKS / 2
+        && raft.state().can_prune(now_ms).map_err(storage)?;
+    Ok((left >= max_records && !keeps_up).then_some(authors))
 }
 
 impl Leader {
@@ -155,6 +159,8 @@ mod tests {
         base::{HasKind, Kind, Role},
         cluster::{
             Via,
+            batches::{BatchOptions, NewTask},
+            state::FULL_RETENTION_LEVEL,
             tests::{Node, poll},
         },
     };
@@ -235,6 +241,68 @@ mod tests {
         );
 
         drop(leader);
+        leecher.stop().await;
+        master.stop().await;
+    }
+
+    /// Publishes tasks, and returns their ids when they have ended.
+    async fn publish(node: &Node, count: u64, is_transient: bool) -> Vec<TaskId> {
+        let noop = |_| NewTask {
+            kind: "noop".into(),
+            input: None,
+            params: [].into(),
+            priority: 0,
+        };
+        let options = BatchOptions {
+            via: Via::Gossip,
+            timeout: LIMIT,
+            wait: None,
+            needs_receipts: true,
+            is_transient,
+        };
+
+        let tasks = (0..count).map(noop).collect();
+        let mut ids = Vec::new();
+        for (id, accepted) in node.cluster.submit_batch(tasks, options).await.unwrap() {
+            accepted.map(drop).unwrap();
+            node.cluster.wait_outcome(id, LIMIT).await.unwrap();
+            ids.push(id);
+        }
+        ids
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_flow_of_transient_tasks_is_not_refused_and_displaces_no_other_record() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let leecher = Node::joined(&master, Role::Leecher).await;
+        let raft = master.cluster.raft().unwrap();
+        poll("the feature level", async || {
+            (raft.state().level().unwrap() >= FULL_RETENTION_LEVEL).then_some(())
+        })
+        .await;
+
+        // At the limit, with records that are due: nothing is deleted, and nobody is refused.
+        let kept = publish(&leecher, 2, false).await;
+        let transient = publish(&leecher, PRUNE_ABOVE - 2, true).await;
+        master.cluster.set_time_skipped(180_000);
+        poll("the records are due", async || {
+            raft.state().can_prune(raft.now_ms()).unwrap().then_some(())
+        })
+        .await;
+        assert_eq!(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap(), None);
+        assert_eq!(raft.state().meta().unwrap().tasks, PRUNE_ABOVE);
+
+        let last = publish(&master, 1, true).await;
+        poll("the oldest records are pruned", async || {
+            let record = raft.state().task(&transient[0]).unwrap();
+            record.is_none().then_some(())
+        })
+        .await;
+        for id in kept.into_iter().chain(last) {
+            leecher.cluster.task(id).await.unwrap();
+        }
+
         leecher.stop().await;
         master.stop().await;
     }

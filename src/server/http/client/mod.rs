@@ -279,6 +279,17 @@ impl Client {
             .await
     }
 
+    /// As [`Client::post_json`] for a route that submits tasks, which are then transient.
+    #[doc(hidden)]
+    pub async fn post_tasks<T: DeserializeOwned>(
+        &self,
+        path: &'static str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let request = ApiRequest::post(path).with("transient", "true").json(body);
+        self.send(request).await?.json().await
+    }
+
     /// As [`Client::post_json`], for a reply with one JSON value a line.
     pub async fn post_lines(
         &self,

@@ -40,6 +40,7 @@ pub mod share;
 mod table;
 pub mod task_batches;
 mod task_scopes;
+pub mod task_stream;
 pub mod tasks;
 pub mod tier;
 pub mod uploads;

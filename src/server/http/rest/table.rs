@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{
     cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, task_batches,
-    task_scopes, tasks, waits,
+    task_scopes, task_stream, tasks, waits,
 };
 use crate::{
     content::repo_transfer::ImportEvent,
@@ -320,9 +320,12 @@ fn cluster_settings() -> Vec<Route> {
 fn tasks() -> Vec<Route> {
     // A token that submits tasks can follow them.
     let of_task = |route: Route| route.or(Tasks).text("id", "The task's ID").required();
+    let transient = "Lets a cluster with a million task records delete those of completed tasks \
+        early, in place of refusing new ones";
 
     vec![
         Route::post("/api/v1/tasks", Tasks, "Submit a task", task_scopes::submit)
+            .flag("transient", transient)
             .note(
                 "Replies once a master has accepted the task; with `wait_ms`, when it ends or \
                  that time has passed.",
@@ -343,6 +346,7 @@ fn tasks() -> Vec<Route> {
             "Submit up to 1,000 tasks",
             task_batches::submit,
         )
+        .flag("transient", transient)
         .note(
             "Each is accepted or refused on its own, so check `accepted`. They run in any \
              order.",
@@ -351,6 +355,18 @@ fn tasks() -> Vec<Route> {
             "A malformed CID, or a task for which the token lacks a scope, fails the request \
              and submits none.",
         ),
+        Route::post(
+            "/api/v1/tasks/stream",
+            Tasks,
+            "Submit and follow up to 1,000 tasks",
+            task_stream::open,
+        )
+        .note(
+            "Each gets a line when it is accepted, has ended or fails. With `wait`, one that \
+             ends within a second gets only its last line.",
+        )
+        .note("The tasks are transient, and continue when the client leaves.")
+        .lines::<task_stream::StreamLine>(),
         Route::post(
             "/api/v1/tasks/run",
             Tasks,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Json,
-    tasks::{RECEIPT_TIMEOUT, TaskReply, accepted_reply},
+    tasks::{RECEIPT_TIMEOUT, TaskReply, accepted_reply, is_transient},
 };
 use crate::{
     base::{HasKind, Kind, cbor, cid},
@@ -16,7 +16,7 @@ use crate::{
         ClusterError, TaskId, Via,
         batches::{Accepted, BatchOptions, NewTask},
     },
-    http::{Caller, HttpError, access::Work},
+    http::{Caller, HttpError, access::Work, params::Params},
     node::Node,
 };
 
@@ -94,6 +94,7 @@ impl BatchEntry {
 pub(super) async fn submit(
     State(node): State<Node>,
     caller: Caller,
+    params: Params,
     Json(order): Json<BatchOrder>,
 ) -> Result<axum::Json<BatchReply>, HttpError> {
     let count = order.tasks.len();
@@ -122,6 +123,7 @@ pub(super) async fn submit(
             .map_or(RECEIPT_TIMEOUT, Duration::from_millis),
         wait: order.wait_ms.map(Duration::from_millis),
         needs_receipts: order.receipts,
+        is_transient: is_transient(&params)?,
     };
     let results = node.online()?.cluster.submit_batch(new, options).await?;
 
@@ -139,7 +141,7 @@ pub(super) async fn submit(
     Ok(axum::Json(reply))
 }
 
-fn validate(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
+pub(super) fn validate(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
     caller.check_start(&Work::of_task(
         &task.kind,
         task.input.is_some(),

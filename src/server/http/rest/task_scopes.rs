@@ -16,12 +16,13 @@ use crate::{
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 pub(super) async fn submit(
-    node: State<Node>,
+    State(node): State<Node>,
     caller: Caller,
-    order: Json<TaskOrder>,
+    params: Params,
+    Json(order): Json<TaskOrder>,
 ) -> Reply<TaskReply> {
-    caller.check_start(&work_of_order(&order.0))?;
-    tasks::submit(node, order).await
+    caller.check_start(&work_of_order(&order))?;
+    tasks::submit_as(node, order, tasks::is_transient(&params)?).await
 }
 
 pub(super) async fn run(

@@ -260,6 +260,11 @@ type Reply = Result<axum::Json<TaskReply>, HttpError>;
 /// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has
 /// ended.
 pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Reply {
+    submit_as(node, request, false).await
+}
+
+/// As [`submit`]. With `is_transient`, a full cluster may delete the task's record early.
+pub(super) async fn submit_as(node: Node, request: TaskOrder, is_transient: bool) -> Reply {
     if request.kind.is_empty() {
         return Err(HttpError::invalid("missing field `kind`: the kind of task"));
     }
@@ -298,6 +303,7 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
         timeout: limit,
         wait: None,
         needs_receipts: true,
+        is_transient,
     };
     let (_, accepted) = cluster.submit_batch(vec![new], options).await?.remove(0);
 
@@ -388,7 +394,7 @@ pub async fn status(
 }
 
 /// Makes a fetch of the task's result ask its worker first.
-fn hint_result(node: &Node, task: &TaskRecord) {
+pub(super) fn hint_result(node: &Node, task: &TaskRecord) {
     if let (Some(result), Some(worker)) = (&task.result, task.worker) {
         node.content().hint(result, worker);
     }
@@ -626,6 +632,11 @@ pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
     )
 }
 
+/// The parameter `transient`. It is no key of the body, which earlier releases would refuse.
+pub(super) fn is_transient(params: &Params) -> Result<bool, HttpError> {
+    Ok(params.flag("transient")?.unwrap_or(false))
+}
+
 pub(super) fn parse_id(text: &str) -> Result<TaskId, HttpError> {
     text.parse::<TaskId>()
         .map_err(|error| HttpError::invalid(error.to_string()))
@@ -656,7 +667,7 @@ pub(super) fn accepted_reply(accepted: Accepted) -> TaskReply {
     }
 }
 
-fn receipt_reply(receipt: &Receipt) -> TaskReply {
+pub(super) fn receipt_reply(receipt: &Receipt) -> TaskReply {
     let signer = Some(receipt.certificate.peer.to_string());
     match &receipt.body {
         ReceiptBody::Accepted { task, log_index } => TaskReply {

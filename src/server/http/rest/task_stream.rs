@@ -1,0 +1,248 @@
+//! `/api/v1/tasks/stream`: submits and follows many tasks in one request. Its reply has a line for
+//! each acceptance and each end, as it happens, so that no task waits for another.
+
+use std::time::Duration;
+
+use axum::{body::Body, extract::State, response::Response};
+use futures::{
+    FutureExt, StreamExt,
+    stream::{self, BoxStream, SelectAll},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Json,
+    task_batches::{self, BatchTask, MAX_TASKS},
+    tasks::{self, RECEIPT_TIMEOUT, TaskReply, TaskReport},
+};
+use crate::{
+    base::Kind,
+    cluster::{
+        Cluster, ClusterError, TaskId, Via,
+        batches::{Accepted, BatchOptions, Submission},
+    },
+    http::{
+        Caller, HttpError,
+        params::Params,
+        reply::{self, StreamType},
+    },
+    node::Node,
+};
+
+/// With `wait`, a task that ends within this time gets no line for its acceptance.
+const FIRST_WAIT: Duration = Duration::from_secs(1);
+
+/// Tasks to submit and to follow: 1 to 1,000 in all.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct StreamOrder {
+    /// The tasks to submit.
+    pub tasks: Vec<BatchTask>,
+    /// The IDs of earlier tasks, whose ends are reported.
+    pub follow: Vec<String>,
+    /// Reports the ends of `tasks` too.
+    pub wait: bool,
+    /// Sends the tasks to a master instead of publishing them.
+    pub direct: bool,
+    /// Time limit for accepting the tasks, in milliseconds; also sets their deadline, which is 1 to
+    /// 24 hours.
+    pub timeout_ms: Option<u64>,
+}
+
+/// What has happened to one task. It has one of `accepted`, `ended` and `error`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct StreamLine {
+    /// The task's position in `tasks`, from 0. Those of `follow` continue the count.
+    pub index: usize,
+    /// The task, which a master has accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepted: Option<TaskReply>,
+    /// The task, which has completed or ended otherwise. Only those of `follow` have all keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<TaskReport>,
+    /// Why nothing more is reported about the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<StreamError>,
+}
+
+/// The error that a request for this task alone would get.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct StreamError {
+    /// Its kind, such as `denied`. After `timeout` or `offline`, the task may have been accepted.
+    #[schemars(with = "String")]
+    pub kind: Kind,
+    /// What has failed, and why.
+    pub message: String,
+}
+
+type Lines = BoxStream<'static, StreamLine>;
+
+impl StreamLine {
+    fn accepted(index: usize, task: TaskReply) -> Self {
+        StreamLine {
+            index,
+            accepted: Some(task),
+            ..StreamLine::default()
+        }
+    }
+
+    fn ended(index: usize, task: TaskReport) -> Self {
+        StreamLine {
+            index,
+            ended: Some(task),
+            ..StreamLine::default()
+        }
+    }
+
+    fn failed(index: usize, error: HttpError) -> Self {
+        let HttpError { kind, message, .. } = error;
+        StreamLine {
+            index,
+            error: Some(StreamError { kind, message }),
+            ..StreamLine::default()
+        }
+    }
+
+    fn alone(self) -> Lines {
+        stream::iter([self]).boxed()
+    }
+}
+
+pub(super) async fn open(
+    State(node): State<Node>,
+    caller: Caller,
+    params: Params,
+    Json(order): Json<StreamOrder>,
+) -> Result<Response<Body>, HttpError> {
+    let count = order.tasks.len() + order.follow.len();
+    if !(1..=MAX_TASKS).contains(&count) {
+        return Err(HttpError::invalid(format!(
+            "invalid request: expected 1 to {MAX_TASKS} entries in `tasks` and `follow`, got {count}"
+        )));
+    }
+
+    // The tasks may be those of unrelated callers of an SDK, so an invalid one fails alone.
+    let mut lines = SelectAll::new();
+    let mut valid = Vec::new();
+    let mut new = Vec::new();
+    for (index, task) in order.tasks.iter().enumerate() {
+        match task_batches::validate(&caller, task) {
+            Ok(task) => {
+                let input = task.input.map(|cid| cid.to_string());
+                valid.push((index, task.kind.clone(), input));
+                new.push(task);
+            }
+            Err(error) => lines.push(StreamLine::failed(index, error).alone()),
+        }
+    }
+
+    let cluster = &node.online()?.cluster;
+    let options = BatchOptions {
+        via: if order.direct {
+            Via::Direct
+        } else {
+            Via::Gossip
+        },
+        timeout: order
+            .timeout_ms
+            .map_or(RECEIPT_TIMEOUT, Duration::from_millis),
+        wait: order.wait.then_some(FIRST_WAIT),
+        needs_receipts: false,
+        is_transient: true,
+    };
+    let submissions = cluster.submit_each(new, options).await?;
+
+    for ((index, kind, input), submission) in valid.into_iter().zip(submissions) {
+        let task = Submitted {
+            cluster: cluster.clone(),
+            index,
+            kind,
+            input,
+            reports_end: order.wait,
+        };
+        lines.push(task.lines(submission).flatten_stream().boxed());
+    }
+
+    for (index, id) in (order.tasks.len()..).zip(order.follow) {
+        let line = follow(node.clone(), id).map(move |ended| match ended {
+            Ok(task) => StreamLine::ended(index, task),
+            Err(error) => StreamLine::failed(index, error),
+        });
+        lines.push(line.into_stream().boxed());
+    }
+
+    let bytes = reply::json_lines(lines.map(Ok)).boxed();
+    let bytes = reply::with_keep_alive(bytes).boxed();
+    reply::stream(StreamType::Lines, params.trailers, bytes).await
+}
+
+/// A task of `tasks` that is on its way to the masters.
+struct Submitted {
+    cluster: Cluster,
+    index: usize,
+    /// Receipts have neither the kind nor the input.
+    kind: String,
+    input: Option<String>,
+    reports_end: bool,
+}
+
+impl Submitted {
+    /// Waits for the task's first line, and returns it with those that follow.
+    async fn lines(self, Submission { id, accepted }: Submission) -> Lines {
+        let accepted = match accepted.await {
+            Ok(accepted) => accepted,
+            Err(error) => return StreamLine::failed(self.index, error.into()).alone(),
+        };
+
+        let has_ended = match &accepted {
+            Accepted::Receipts { outcome, .. } => outcome.is_some(),
+            Accepted::Record(record) => record.state.is_final(),
+        };
+        let task = TaskReply {
+            kind: Some(self.kind.clone()),
+            input: self.input.clone(),
+            ..tasks::accepted_reply(accepted)
+        };
+        if has_ended {
+            return StreamLine::ended(self.index, task.into()).alone();
+        }
+
+        let first = StreamLine::accepted(self.index, task.clone()).alone();
+        if !self.reports_end {
+            return first;
+        }
+
+        let last = async move {
+            match self.end_of(id, task).await {
+                Ok(task) => StreamLine::ended(self.index, task.into()),
+                Err(error) => StreamLine::failed(self.index, error.into()),
+            }
+        };
+        first.chain(last.into_stream()).boxed()
+    }
+
+    async fn end_of(&self, id: TaskId, accepted: TaskReply) -> Result<TaskReply, ClusterError> {
+        let outcome = self.cluster.follow_outcome(id).await?;
+        Ok(TaskReply {
+            kind: accepted.kind,
+            input: accepted.input,
+            accepted_index: accepted.accepted_index,
+            accepted_by: accepted.accepted_by,
+            ..tasks::receipt_reply(&outcome)
+        })
+    }
+}
+
+/// Waits for the end of an earlier task, and returns its record.
+async fn follow(node: Node, id: String) -> Result<TaskReport, HttpError> {
+    let id = tasks::parse_id(&id)?;
+    let cluster = &node.online()?.cluster;
+    let outcome = cluster.follow_outcome(id).await?;
+    let record = cluster.ended_task(id).await?;
+    tasks::hint_result(&node, &record);
+
+    let mut report = TaskReport::from(record);
+    report.task.outcome_by = Some(outcome.certificate.peer.to_string());
+    Ok(report)
+}
