@@ -17,6 +17,22 @@ type Ending = (Option<Cid>, u64, Option<String>);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Progress(TaskState, LogPosition, LogPosition, Attempt, Ending);
 
+impl TaskRecord {
+    /// The record of a task that the log entry at `index` has just accepted.
+    pub(crate) fn pending(id: TaskId, spec: TaskSpec, index: u64, time_ms: u64) -> Self {
+        let accepted = (index, time_ms);
+        let attempt = (0, None, None, None, 0);
+        Progress(
+            TaskState::Pending,
+            accepted,
+            accepted,
+            attempt,
+            (None, 0, None),
+        )
+        .into_record(id, spec)
+    }
+}
+
 impl Progress {
     pub(crate) fn of(record: &TaskRecord) -> Self {
         let fence = record.fence.map(|fence| (fence.epoch, fence.index));

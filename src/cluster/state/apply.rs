@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use super::{
     MAX_SETTINGS, REWIND_LEVEL, ROWS_LEVEL,
+    batches::ChangedBatches,
     command::{
         Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request,
     },
     dedup,
     error::StateError,
+    level::BATCH_ROWS_LEVEL,
     reader::{self, get},
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
     stored_errors,
@@ -38,6 +40,7 @@ pub(super) struct EntryContext<'s, 'o> {
     /// Caches the members that assignments have looked up. Any command that may change a member
     /// clears it.
     pub assignees: BTreeMap<NodeId, Option<PeerId>>,
+    pub batches: ChangedBatches,
     pub events: Vec<Event>,
 }
 
@@ -75,8 +78,13 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
         level: old_level,
         index,
         assignees: BTreeMap::new(),
+        batches: ChangedBatches::default(),
         events: Vec::new(),
     };
+
+    let is_submission = |request: &&Request| matches!(request.command, Command::Submit { .. });
+    let submissions = entry.requests.iter().filter(is_submission).count();
+    context.batches.takes_tasks = old_level >= BATCH_ROWS_LEVEL && submissions > 1;
 
     let log_ahead_ms = before.time_ms.saturating_sub(entry.time_ms);
     if old_level >= REWIND_LEVEL && log_ahead_ms > MAX_LOG_AHEAD_MS {
@@ -93,6 +101,7 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
         });
     }
 
+    context.save_batches();
     let EntryContext {
         meta,
         level,
@@ -109,6 +118,7 @@ impl EntryContext<'_, '_> {
     fn run(&mut self, request: &Request) -> Result<Reply, StateError> {
         if !request.command.is_step_of_task() {
             self.assignees.clear();
+            self.save_batches();
         }
 
         match &request.command {

@@ -41,6 +41,8 @@ pub(crate) const UNDO_LEVEL: u32 = 7;
 pub(crate) const REKEY_LEVEL: u32 = 7;
 /// From this level on no leader deletes a transient task before the cluster is full.
 pub(crate) const FULL_RETENTION_LEVEL: u32 = 7;
+/// From this level on the tasks that one entry accepts share their rows.
+pub(super) const BATCH_ROWS_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.

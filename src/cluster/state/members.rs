@@ -53,6 +53,7 @@ pub fn begin_epoch(
         level,
         index,
         assignees: Default::default(),
+        batches: Default::default(),
         events: Vec::new(),
     };
 

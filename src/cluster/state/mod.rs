@@ -9,6 +9,8 @@
 pub(crate) mod admission;
 pub mod apply;
 pub(crate) mod backups;
+mod batch_rows;
+mod batches;
 pub(crate) mod catalog;
 pub mod command;
 mod dedup;

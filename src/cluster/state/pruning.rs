@@ -8,6 +8,7 @@
 use super::{
     StateReader,
     apply::EntryContext,
+    batch_rows::{Batch, BatchId},
     command::Reply,
     error::StateError,
     reader::{get, id_of},
@@ -52,6 +53,13 @@ pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
     ))
 }
 
+/// As [`prune_key`], for a batch that has ended.
+pub(super) fn batch_prune_key(batch: &Batch) -> Option<Vec<u8>> {
+    let last_ms = batch.specs.transient_since?.max(batch.steps.completed_ms());
+    let due_ms = last_ms.saturating_add(TRANSIENT_KEPT_MS);
+    Some(key(due_ms, &batch.id.to_bytes()))
+}
+
 /// The index rows of the tasks that may be pruned at `now_ms`.
 fn due(tables: &dyn StateRead, now_ms: u64, limit: usize) -> Result<Vec<Row>, StateError> {
     tables.range(TASK_STATES, &[PREFIX], Some(&key(now_ms, &[])), limit)
@@ -82,11 +90,29 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn prune(&mut self, authors: &[PeerId], results: bool) -> Result<Reply, StateError> {
         let mut watermark = self.watermark()?;
+        let mut visited = 0;
         for (key, _) in due(self.view, self.meta.time_ms, BATCH)? {
-            let id = TaskId(id_of(
-                TASK_STATES,
-                key.get(STATE_KEY_ID_OFFSET..).unwrap_or_default(),
-            )?);
+            if visited >= BATCH {
+                break;
+            }
+            visited += 1;
+
+            let id = key.get(STATE_KEY_ID_OFFSET..).unwrap_or_default();
+            if let Some(id) = BatchId::from_bytes(id) {
+                let may_go = |batch: &Batch| {
+                    let mut tasks = batch.tasks_in(TaskState::Completed);
+                    authors.contains(&batch.specs.author)
+                        && (results || tasks.all(|(position, _)| !batch.steps.has_result(position)))
+                };
+                if let Some(batch) = self.view.tasks.batch(self.view, id)?.filter(may_go) {
+                    watermark = watermark.max(batch.specs.transient_since);
+                    visited += self.delete_batch(&batch)?;
+                }
+                self.view.delete(TASK_STATES, key);
+                continue;
+            }
+
+            let id = TaskId(id_of(TASK_STATES, id)?);
             match self.task_row(&id)?.map(|row| row.record) {
                 Some(record)
                     if authors.contains(&record.spec.author)

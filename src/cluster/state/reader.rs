@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use sha2::{Digest, Sha256};
 
 use crate::{
-    base::{Cid, NodeId, PeerId},
+    base::{Cid, NodeId, OrderBy, PeerId},
     cluster::model::{
         ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState,
         task::FailedAttempt,
@@ -22,7 +22,6 @@ use super::{
         node_key,
     },
     task_cache::TaskCache,
-    task_rows,
     tasks::{STATE_KEY_ID_OFFSET, state_key, state_prefix},
     view::StateRead,
 };
@@ -37,7 +36,7 @@ const PAGE_ROWS: usize = 1_000;
 #[derive(Clone, Debug)]
 pub struct StateReader<R> {
     pub(super) tables: R,
-    tasks: TaskCache,
+    pub(super) tasks: TaskCache,
     pub(super) member_cache: Option<Arc<MemberCache>>,
 }
 
@@ -244,11 +243,10 @@ impl<R: StateRead> StateReader<R> {
             let Some((last, _)) = rows.last() else { break };
             from = next_key(last);
 
-            for (key, value) in &rows {
+            for (key, _) in &rows {
                 // The longer keys are those of specs.
                 let Ok(id) = key[..].try_into() else { continue };
-                let row = task_rows::decode(&self.tables, &TaskId(id), value)?;
-                found.extend(row.map(TaskRow::into_translated_record));
+                found.extend(self.task(&TaskId(id))?);
             }
         }
         Ok(found)
@@ -257,6 +255,23 @@ impl<R: StateRead> StateReader<R> {
     /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which
     /// need not exist.
     pub(crate) fn tasks_in(
+        &self,
+        state: TaskState,
+        after: Option<(u64, TaskId)>,
+        limit: usize,
+    ) -> Result<Vec<TaskRecord>, StateError> {
+        // In this order, a task that leaves its batch meanwhile is not missed.
+        let mut all = self.batched_tasks_in(state, after, limit)?;
+        all.extend(self.single_tasks_in(state, after, limit)?);
+
+        all.order_by_key(|record| (record.accepted_index, record.id));
+        all.dedup_by_key(|record| record.id);
+        all.truncate(limit);
+        Ok(all)
+    }
+
+    /// As [`StateReader::tasks_in`], for the tasks that have rows of their own.
+    fn single_tasks_in(
         &self,
         state: TaskState,
         after: Option<(u64, TaskId)>,

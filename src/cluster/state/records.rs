@@ -16,7 +16,8 @@ pub const MEMBER_PEERS: &str = "member_peers";
 pub const SETTINGS: &str = "settings";
 /// Tasks by id.
 pub const TASKS: &str = "tasks";
-/// Index: task ids by state and order of submission; behind them, completed transient tasks by age.
+/// Index: task ids by state and order of submission; behind them, completed transient tasks by age,
+/// and the rows and the index of batches.
 pub const TASK_STATES: &str = "task_states";
 /// Index: ids of ended tasks by the time at which their records may be removed.
 pub const TASK_ENDS: &str = "task_ends";
@@ -174,6 +175,9 @@ pub(super) struct TaskRow {
     /// Whether the spec has [a row of its own](super::task_rows).
     #[serde(skip)]
     pub is_split: bool,
+    /// Set while the task is in a [batch](super::batch_rows).
+    #[serde(skip)]
+    pub place: Option<super::batch_rows::Place>,
 }
 
 /// The id of a pin.

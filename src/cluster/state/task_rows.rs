@@ -107,5 +107,6 @@ pub(super) fn decode(
         last_report,
         failures,
         is_split: true,
+        place: None,
     }))
 }

@@ -15,6 +15,7 @@ use super::{
     FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, MAX_TASKS, MAX_TRIED, RESERVED_TASKS,
     TASK_KEPT_MS,
     apply::EntryContext,
+    batch_rows::BatchId,
     command::{Event, Reply},
     error::StateError,
     level::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
@@ -68,22 +69,35 @@ fn truncate(text: &str, limit: usize) -> String {
 }
 
 /// A short hash of a reported outcome, by which a repeated report is recognised.
-fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
+pub(super) fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
     let hash = Sha256::digest(cbor::to_vec(&(node, outcome)));
     std::array::from_fn(|i| hash[i])
 }
 
 impl EntryContext<'_, '_> {
-    pub(super) fn task_row(&self, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
-        self.view.tasks.read(self.view, id)
-    }
-
     /// Writes a task's new state; `old` is its previous state.
-    fn save_task(&mut self, mut row: TaskRow, old: Option<TaskState>) {
+    fn save_task(
+        &mut self,
+        mut row: TaskRow,
+        mut old: Option<TaskState>,
+    ) -> Result<(), StateError> {
         row.record.changed_index = self.index;
         row.record.changed_ms = self.meta.time_ms;
 
         let record = &row.record;
+        if record.state.is_final() {
+            self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
+        }
+
+        if let Some(place) = row.place.take() {
+            if self.record_in_batch(place, record)? {
+                return Ok(());
+            }
+            self.view
+                .put(TASKS, spec_key(&record.id), encode_spec(&record.spec));
+            old = None;
+        }
+
         if let Some(old) = old {
             let key = state_key(old, record.accepted_index, &record.id);
             if record.state == TaskState::Assigned && record.attempts == 1 {
@@ -100,7 +114,6 @@ impl EntryContext<'_, '_> {
 
         if record.state.is_final() {
             self.view.put(TASK_ENDS, end_key(record), Vec::new());
-            self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
         }
         if let Some(key) = prune_key(record).filter(|_| self.level >= PRUNE_LEVEL) {
             self.view.put(TASK_STATES, key, Vec::new());
@@ -109,10 +122,11 @@ impl EntryContext<'_, '_> {
         let id = record.id;
         let bytes = self.view.tasks.encode(self.view, row);
         self.view.put(TASKS, id.0, bytes);
+        Ok(())
     }
 
     /// Moves a task to the final `state`.
-    fn end(&mut self, mut row: TaskRow, state: TaskState) -> Reply {
+    fn end(&mut self, mut row: TaskRow, state: TaskState) -> Result<Reply, StateError> {
         let old = row.record.state;
         let attempt = match (old, row.record.node, row.record.fence) {
             (TaskState::Assigned, Some(node), Some(fence)) => Some((node, fence)),
@@ -121,17 +135,17 @@ impl EntryContext<'_, '_> {
 
         let task = row.record.id;
         row.record.state = state;
-        self.save_task(row, Some(old));
+        self.save_task(row, Some(old))?;
         self.events.push(Event::TaskEnded {
             id: task,
             state,
             attempt,
         });
-        Reply::Completed {
+        Ok(Reply::Completed {
             task,
             state,
             index: self.index,
-        }
+        })
     }
 
     pub(super) fn submit(&mut self, task: &TaskId, spec: &TaskSpec) -> Result<Reply, StateError> {
@@ -153,41 +167,27 @@ impl EntryContext<'_, '_> {
             return Ok(refusal);
         }
 
-        let now = self.meta.time_ms;
-        let record = TaskRecord {
-            id: *task,
-            spec: spec.clone(),
-            state: TaskState::Pending,
-            accepted_index: self.index,
-            accepted_ms: now,
-            attempts: 0,
-            fence: None,
-            node: None,
-            worker: None,
-            not_before_ms: 0,
-            result: None,
-            result_bytes: 0,
-            error: None,
-            changed_index: self.index,
-            changed_ms: now,
-        };
         self.meta.live_tasks += 1;
         self.meta.tasks += 1;
 
-        let is_split = self.level >= SPEC_ROW_LEVEL;
-        if is_split {
-            self.view.put(TASKS, spec_key(task), encode_spec(spec));
-        }
-        self.save_task(
-            TaskRow {
-                record,
+        if self.batches.takes_tasks {
+            self.add_to_batch(*task, spec);
+        } else {
+            let is_split = self.level >= SPEC_ROW_LEVEL;
+            if is_split {
+                self.view.put(TASKS, spec_key(task), encode_spec(spec));
+            }
+
+            let row = TaskRow {
+                record: TaskRecord::pending(*task, spec.clone(), self.index, self.meta.time_ms),
                 tried: Vec::new(),
                 last_report: None,
                 failures: Vec::new(),
                 is_split,
-            },
-            None,
-        );
+                place: None,
+            };
+            self.save_task(row, None)?;
+        }
 
         self.events.push(Event::TaskSubmitted { id: *task });
         Ok(Reply::Task {
@@ -305,7 +305,7 @@ impl EntryContext<'_, '_> {
         record.fence = Some(fence);
         record.node = Some(node);
         record.worker = Some(worker);
-        self.save_task(row, Some(TaskState::Pending));
+        self.save_task(row, Some(TaskState::Pending))?;
 
         self.events.push(Event::TaskAssigned {
             id: *task,
@@ -375,20 +375,25 @@ impl EntryContext<'_, '_> {
                     };
                     self.put_pin(PinId(task.0), pin)?;
                 }
-                Ok(self.end(row, TaskState::Completed))
+                self.end(row, TaskState::Completed)
             }
             Outcome::Failure { message, retryable } => {
                 record.error = Some(truncate(message, MAX_MESSAGE_BYTES));
                 row.last_report = Some(reported);
                 let delay_ms = RETRY_BASE_DELAY_MS << record.attempts.min(MAX_RETRY_DOUBLINGS);
-                Ok(self.retry_or_fail(row, *retryable, delay_ms))
+                self.retry_or_fail(row, *retryable, delay_ms)
             }
         }
     }
 
     /// Ends an attempt: the task is pending again after `wait_ms`, or failed when no retry is
     /// allowed.
-    fn retry_or_fail(&mut self, mut row: TaskRow, retryable: bool, wait_ms: u64) -> Reply {
+    fn retry_or_fail(
+        &mut self,
+        mut row: TaskRow,
+        retryable: bool,
+        wait_ms: u64,
+    ) -> Result<Reply, StateError> {
         let record = &mut row.record;
         let attempt = record.node.zip(record.fence);
         if let Some((node, _)) = attempt {
@@ -417,16 +422,16 @@ impl EntryContext<'_, '_> {
         let id = record.id;
         let old = record.state;
         record.state = TaskState::Pending;
-        self.save_task(row, Some(old));
+        self.save_task(row, Some(old))?;
 
         if let Some((node, fence)) = attempt {
             self.events.push(Event::TaskRequeued { id, node, fence });
         }
-        Reply::Completed {
+        Ok(Reply::Completed {
             task: id,
             state: TaskState::Pending,
             index: self.index,
-        }
+        })
     }
 
     pub(super) fn cancel(&mut self, task: &TaskId) -> Result<Reply, StateError> {
@@ -446,7 +451,7 @@ impl EntryContext<'_, '_> {
                 index: changed_index,
             });
         }
-        Ok(self.end(row, TaskState::Cancelled))
+        self.end(row, TaskState::Cancelled)
     }
 
     /// Fails those of `attempts` that are still running with `error`. Their tasks are retried
@@ -462,7 +467,7 @@ impl EntryContext<'_, '_> {
             };
             if row.record.state == TaskState::Assigned && row.record.fence == Some(*fence) {
                 row.record.error = Some(error.into());
-                self.retry_or_fail(row, true, 0);
+                self.retry_or_fail(row, true, 0)?;
             }
         }
         Ok(())
@@ -483,7 +488,7 @@ impl EntryContext<'_, '_> {
                 row.record
                     .error
                     .get_or_insert_with(|| stored_errors::TIMED_OUT.into());
-                self.end(row, TaskState::TimedOut);
+                self.end(row, TaskState::TimedOut)?;
             }
         }
         Ok(self.done())
@@ -503,10 +508,14 @@ impl EntryContext<'_, '_> {
         self.view.delete(TASKS, record.id.0);
         self.view.delete(TASKS, spec_key(&record.id));
         self.meta.tasks = self.meta.tasks.saturating_sub(1);
+        self.release_result(record.id)
+    }
 
-        let pin = PinId(record.id.0);
+    /// Removes the pin of a task's result, if there is one.
+    pub(super) fn release_result(&mut self, task: TaskId) -> Result<(), StateError> {
+        let pin = PinId(task.0);
         if let Some(result) =
-            get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(record.id))
+            get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(task))
         {
             self.remove_pin(pin, &result);
         }
@@ -515,15 +524,25 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn forget_tasks(&mut self, before_ms: u64) -> Result<Reply, StateError> {
         let before = before_ms.min(self.meta.time_ms).to_be_bytes();
+        let mut deleted = 0;
         for (key, _) in self
             .view
             .range(TASK_ENDS, &[], Some(&before), FORGET_BATCH)?
         {
-            let id = id_of(TASK_ENDS, key.get(size_of::<u64>()..).unwrap_or_default())?;
-            if let Some(row) = self.task_row(&TaskId(id))? {
+            let id = key.get(size_of::<u64>()..).unwrap_or_default();
+            if let Some(id) = BatchId::from_bytes(id) {
+                if let Some(batch) = self.view.tasks.batch(self.view, id)? {
+                    deleted += self.delete_batch(&batch)?;
+                }
+            } else if let Some(row) = self.task_row(&TaskId(id_of(TASK_ENDS, id)?))? {
                 self.delete_task(&row.record)?;
+                deleted += 1;
             }
+
             self.view.delete(TASK_ENDS, key);
+            if deleted >= FORGET_BATCH {
+                break;
+            }
         }
         Ok(self.done())
     }

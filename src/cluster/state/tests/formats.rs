@@ -153,6 +153,7 @@ fn task_row() -> TaskRow {
         last_report: Some((fence, [6; 8])),
         failures: Vec::new(),
         is_split: false,
+        place: None,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of single commands on a state machine in memory.
 
+mod batches;
 mod catalog;
 mod formats;
 mod histories;
