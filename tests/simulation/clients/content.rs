@@ -3,8 +3,9 @@
 use std::{
     cell::Cell,
     collections::BTreeSet,
-    fs,
+    fs::{self, File},
     path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use ipfs_kit_common::base::Cid;
@@ -78,6 +79,8 @@ impl Library {
         let path = self.new_path();
         fs::create_dir(&path).unwrap();
 
+        // Uploads send this time, and the real one would differ from run to run.
+        let modified = UNIX_EPOCH + Duration::from_secs(1_000_000_000);
         let files = chance.pick(&[1, 1, 3, 8]);
         for index in 0..files {
             let parent = if index % 2 == 0 {
@@ -87,7 +90,11 @@ impl Library {
             };
             fs::create_dir_all(&parent).unwrap();
             let file = parent.join(index.to_string());
-            fs::write(file, self.unique_bytes((bytes / files) as usize)).unwrap();
+            fs::write(&file, self.unique_bytes((bytes / files) as usize)).unwrap();
+
+            for changed in [&file, &parent, &path] {
+                File::open(changed).unwrap().set_modified(modified).unwrap();
+            }
         }
 
         let dag = self.dag_of(&path, bytes).await;

@@ -1,5 +1,8 @@
 //! An allocator whose addresses repeat from run to run. They matter because parking_lot decides by
 //! a lock's address when to hand it over fairly.
+//!
+//! The scheduler gets the system's memory. It sorts waits by addresses, of which those on stacks
+//! differ from run to run, and so do its allocations.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -7,7 +10,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use super::scheduler::current;
+use super::scheduler::{self, current};
 
 /// A range of addresses that Linux leaves free, also on machines with 39 bits of them.
 const START: usize = 0x20_0000_0000;
@@ -45,7 +48,7 @@ fn piece_bytes(layout: Layout) -> usize {
 unsafe impl GlobalAlloc for Repeatable {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let bytes = piece_bytes(layout);
-        if bytes > MAX_BYTES || current().is_none() {
+        if bytes > MAX_BYTES || current().is_none() || scheduler::is_locked() {
             return unsafe { System.alloc(layout) };
         }
 

@@ -65,8 +65,7 @@ struct Scheduler {
     waiters: BTreeMap<(usize, u64), &'static Thread>,
     /// By deadline and ticket.
     deadlines: BTreeMap<(u64, u64), &'static Thread>,
-    /// The threads that have not ended, with their `pthread_t`. Those differ from run to run, and so
-    /// would the allocations of a map.
+    /// The threads that have not ended, with their `pthread_t`.
     joinable: Vec<(u64, &'static Thread)>,
     tickets: u64,
     chance: Chance,
@@ -75,6 +74,11 @@ struct Scheduler {
 
 fn lock() -> MutexGuard<'static, Scheduler> {
     SCHEDULER.lock().unwrap()
+}
+
+/// Whether the running thread is inside the scheduler.
+pub(super) fn is_locked() -> bool {
+    SCHEDULER.try_lock().is_err()
 }
 
 /// The time since the start of the run.
