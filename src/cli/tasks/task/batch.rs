@@ -91,7 +91,7 @@ pub(super) async fn run(
     // The tasks that were submitted are shown after a failure or an interruption too.
     let mut stop = Stop::listen()?;
     let mut batch = BatchReply::default();
-    let (outcomes, backlog) = Outcomes::new();
+    let (outcomes, backlog) = Outcomes::new(requests.len());
     let running = async {
         submit(
             requests,

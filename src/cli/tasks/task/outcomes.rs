@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 
-use futures::{StreamExt, channel::mpsc};
+use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use crate::http::{
     client::{Client, ClientError},
@@ -18,15 +19,16 @@ const CONCURRENT_REQUESTS: usize = 8;
 /// The tasks that have ended, by their ids.
 pub(super) struct Outcomes {
     ended: Mutex<HashMap<String, TaskReply>>,
-    to_follow: mpsc::UnboundedSender<Vec<String>>,
+    to_follow: mpsc::Sender<Vec<String>>,
 }
 
 /// The ids that [`Outcomes::collect`] has yet to ask for: at most those of one file.
-pub(super) struct Backlog(mpsc::UnboundedReceiver<Vec<String>>);
+pub(super) struct Backlog(mpsc::Receiver<Vec<String>>);
 
 impl Outcomes {
-    pub(super) fn new() -> (Outcomes, Backlog) {
-        let (to_follow, backlog) = mpsc::unbounded();
+    /// Has room for the tasks of so many requests.
+    pub(super) fn new(requests: usize) -> (Outcomes, Backlog) {
+        let (to_follow, backlog) = mpsc::channel(requests.max(1));
         let outcomes = Outcomes {
             ended: Mutex::default(),
             to_follow,
@@ -36,7 +38,7 @@ impl Outcomes {
 
     /// Follows up to 1,000 accepted tasks, if outcomes are being collected.
     pub(super) fn follow(&self, ids: Vec<String>) {
-        let _ = self.to_follow.unbounded_send(ids);
+        let _ = self.to_follow.try_send(ids);
     }
 
     /// A task, if its end has been seen.
@@ -45,10 +47,10 @@ impl Outcomes {
     }
 
     /// Runs until it is dropped. Errors are left to the caller, which asks for each missing task.
-    pub(super) async fn collect(&self, Backlog(backlog): Backlog, client: &Client) {
+    pub(super) async fn collect(&self, Backlog(mut backlog): Backlog, client: &Client) {
         let client = &client.clone().with_timeout(None);
         let follow = async |ids| drop(self.read(client, ids).await);
-        backlog
+        stream::poll_fn(|context| backlog.poll_recv(context))
             .for_each_concurrent(CONCURRENT_REQUESTS, follow)
             .await;
     }

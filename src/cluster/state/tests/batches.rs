@@ -26,12 +26,16 @@ fn at_level(last: u32) -> TestMachine {
 
 /// Tasks of two authors and two deadlines, some of them transient.
 fn numbered(n: u8) -> TaskSpec {
-    let life_ms = if n % 11 == 0 { 30_000 } else { LIFE_MS };
+    let life_ms = if n.is_multiple_of(11) {
+        30_000
+    } else {
+        LIFE_MS
+    };
     let spec = TaskSpec {
-        author: peer(200 + u8::from(n % 13 == 0)),
+        author: peer(200 + u8::from(n.is_multiple_of(13))),
         ..spec(n, START_MS + life_ms)
     };
-    if n % 17 == 0 {
+    if n.is_multiple_of(17) {
         spec
     } else {
         spec.transient(START_MS)
@@ -69,7 +73,7 @@ fn command(machine: &TestMachine, action: u8, n: u8) -> Command {
         },
         2 => complete(Outcome::Failure {
             message: "no".into(),
-            retryable: n % 2 == 0,
+            retryable: n.is_multiple_of(2),
         }),
         3 => submit(numbered(n)),
         _ if record.state == TaskState::Pending => Command::Assign {
@@ -78,7 +82,7 @@ fn command(machine: &TestMachine, action: u8, n: u8) -> Command {
             attempt: record.attempts + 1,
         },
         _ => complete(Outcome::Success {
-            result: (n % 3 == 0).then(|| cid(n)),
+            result: n.is_multiple_of(3).then(|| cid(n)),
             bytes: u64::from(n % 2),
         }),
     }

@@ -65,7 +65,7 @@ pub(super) struct SharedWant {
     /// When the first reader said that it has just received the block.
     relayed_at: Option<Instant>,
     /// The rank of the responsible reader, and since when this node waits for it.
-    awaited: Option<(u64, Instant)>,
+    waiting: Option<(u64, Instant)>,
 }
 
 impl SharedWant {
@@ -342,7 +342,7 @@ impl BitswapClient {
             match self.plan(id, &cid, now) {
                 Plan::Relay(ahead) => relayed.push((position + ahead * PLACES_PER_READER, cid)),
                 Plan::Fetch => own.push(cid),
-                Plan::Await(reader, rank) => self.await_reader(id, &cid, reader, rank, now),
+                Plan::Await(reader, rank) => self.wait_for_reader(id, &cid, reader, rank, now),
                 Plan::Undecided => {}
             }
         }
@@ -452,7 +452,14 @@ impl BitswapClient {
     }
 
     /// Waits for the reader that is responsible for a block, while it relays any of its blocks.
-    fn await_reader(&mut self, id: SessionId, cid: &Cid, reader: PeerId, rank: u64, now: Instant) {
+    fn wait_for_reader(
+        &mut self,
+        id: SessionId,
+        cid: &Cid,
+        reader: PeerId,
+        rank: u64,
+        now: Instant,
+    ) {
         let (Some(session), Some(want)) = (self.sessions.get(&id), self.wants.get_mut(cid)) else {
             return;
         };
@@ -460,8 +467,8 @@ impl BitswapClient {
             return;
         };
 
-        want.shared.awaited.take_if(|(awaited, _)| *awaited != rank);
-        let (_, since) = *want.shared.awaited.get_or_insert((rank, now));
+        want.shared.waiting.take_if(|(former, _)| *former != rank);
+        let (_, since) = *want.shared.waiting.get_or_insert((rank, now));
         let last_progress = peer.as_reader.last_relay.map_or(since, |at| at.max(since));
         if now >= last_progress + session.sharing.patience {
             peer.as_reader.avoid(now);
