@@ -1,7 +1,7 @@
 //! Sans-IO: divides the blocks of a read among the members that read the same content, so that its
 //! source sends each block about once. Start at [`BitswapClient::share`].
 //!
-//! A session with other [readers](super::readers) *parks* its wants, outside its queue. One reader
+//! A session with other [readers] *parks* its wants, outside its queue. One reader
 //! is responsible for each block: the one that has claimed it, or else the one with the highest
 //! rank among those that want it. The others wait for its HAVE, and then request the block from any
 //! reader that has it.
