@@ -238,7 +238,7 @@ def records_that_a_file_of_the_state_lacks_are_not_lost_in_silence() -> None:
     master = found("master")
     cid = pin(master, "file", 1000)
     master.ok(f"meta put {cid} --title Minutes")
-    first = master.json("cluster backup --with-content backups")["backup"]
+    first = master.json("cluster backup --with-content backups")["content"]["backup"]
     master.ok("cluster backup state")
     destroy(master)
 
@@ -253,8 +253,10 @@ def records_that_a_file_of_the_state_lacks_are_not_lost_in_silence() -> None:
     assert "Minutes" in master.ok(f"meta get {cid}")
 
     # A record that a user removes is not lost.
+    master.ok(f"meta put {cid} --title Draft")
+    master.ok("cluster backup --with-content backups")
     master.ok(f"meta rm {cid}")
-    assert lost not in master.ok("cluster backup --with-content backups")
+    assert "metadata records that only" not in master.ok("cluster backup --with-content backups")
 
 
 def a_backup_names_the_pins_that_the_masters_forgot() -> None:
