@@ -78,6 +78,12 @@ def wait_until(is_done: Callable[[], bool], seconds: float) -> None:
         time.sleep(0.5)
 
 
+def keep_on(process: int, cores: list[int]) -> None:
+    for thread in os.listdir(f"/proc/{process}/task"):
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setaffinity(int(thread), cores)
+
+
 class Cluster:
     def __init__(self, running: contextlib.ExitStack):
         self.running, self.folder = running, Path(running.enter_context(tempfile.TemporaryDirectory()))
@@ -162,6 +168,12 @@ class Fleet:
         command = [TOOLS, "workers", cluster.leader.address, cluster.token]
         self.tool = cluster.running.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         cluster.running.callback(self.tool.kill)
+
+        # A simulation that is short of CPU leaves the leader's frames unread, and then loses sessions by its own fault.
+        last, *others = sorted(os.sched_getaffinity(0), reverse=True)
+        if others:
+            keep_on(self.tool.pid, [last])
+            keep_on(cluster.leader.process.pid, others)
 
     def ask(self, command: str = "count") -> dict[str, int]:
         assert self.tool.stdin and self.tool.stdout

@@ -12,18 +12,16 @@ start_cluster
 for ((member = 5; member < MEMBERS; member++)); do
   start_daemon "w$member" --dht-namespace bench-$$ --join "${SWARM_OF[m1]}" --token "$(token worker)" || exit 1
 done
-written() { awk '/^write_bytes/ {print $2}' "/proc/${PID_OF[m1]}/io"; }
 
 echo "<!-- $(machine) -->"
-echo "| minute | tasks a second | p99, ms | a master's anonymous memory, MiB | its repo, MiB | written, MiB | Raft's term |"
-echo "|---|---|---|---|---|---|---|"
+echo "| minute | tasks a second | p99, ms | a master's anonymous memory, MiB | its repo, MiB | Raft's term |"
+echo "|---|---|---|---|---|---|"
 for ((minute = 1; minute <= MINUTES; minute++)); do
-  before=$(written)
   figures=$("$TOOLS" load "$(http_of l1)" "$WORK" "$CLIENTS" 60) || exit 1
   memory=$(awk '/^RssAnon/ {print int($2 / 1024)}' "/proc/${PID_OF[m1]}/status")
   repo=$(du -sm "${REPO_OF[m1]}" 2>/dev/null | cut -f1)
   term=$(kit m1 cluster status --format json | jq .term)
-  echo "| $minute | ${figures/ / | } | $memory | $repo | $((($(written) - before) >> 20)) | $term |"
+  echo "| $minute | ${figures/ / | } | $memory | $repo | $term |"
 done
 
 [ "$NATS_MINUTES" -gt 0 ] || exit 0
@@ -35,5 +33,5 @@ for ((member = 4; member < MEMBERS; member++)); do nats prefetching "nats://127.
 
 for ((minute = 1; minute <= NATS_MINUTES; minute++)); do
   figures=$("$SCRATCH/nats" load "nats://127.0.0.1:$((PORT + 2))" "$CLIENTS" 60) || exit 1
-  echo "| NATS, $minute | ${figures/ / | } | | | | |"
+  echo "| NATS, $minute | ${figures/ / | } | | | |"
 done
