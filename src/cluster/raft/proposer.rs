@@ -65,6 +65,8 @@ type ProposeResult = Result<Vec<Reply>, ProposeError>;
 struct Proposal {
     /// The encoded requests.
     requests: Vec<Vec<u8>>,
+    /// The number of requests before they were packed, and so of their replies.
+    replies: usize,
     bytes: usize,
     /// Whether the proposal may wait for others to share its entry.
     may_linger: bool,
@@ -88,7 +90,7 @@ impl Batch {
     fn new(first: Proposal) -> Self {
         Batch {
             bytes: first.bytes,
-            request_count: first.requests.len(),
+            request_count: first.replies,
             may_linger: first.may_linger,
             admits: first.admits,
             proposals: vec![first],
@@ -97,13 +99,13 @@ impl Batch {
 
     fn can_add(&self, next: &Proposal) -> bool {
         self.bytes + next.bytes <= MAX_BATCH_BYTES
-            && self.request_count + next.requests.len() <= MAX_ENTRY_REQUESTS
+            && self.request_count + next.replies <= MAX_ENTRY_REQUESTS
             && !(self.admits && next.admits)
     }
 
     fn add(&mut self, next: Proposal) {
         self.bytes += next.bytes;
-        self.request_count += next.requests.len();
+        self.request_count += next.replies;
         self.admits |= next.admits;
         self.may_linger &= next.may_linger;
         self.proposals.push(next);
@@ -114,6 +116,7 @@ impl Batch {
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Proposal>,
+    state: super::State,
     /// The interval between entries that are about tasks only and not full.
     pub linger: watch::Sender<Duration>,
 }
@@ -123,11 +126,16 @@ impl Proposer {
     pub fn start(node: NodeId, raft: OpenRaft, time: LogClock, tasks: &Tasks) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUE_CAPACITY);
         let linger = watch::Sender::new(Duration::ZERO);
+        let state = time.state.clone();
         tasks.spawn(
             "raft proposer",
             run(node, raft, time, linger.subscribe(), inbox),
         );
-        Proposer { queue, linger }
+        Proposer {
+            queue,
+            state,
+            linger,
+        }
     }
 
     /// See [`Raft::propose`](super::Raft::propose).
@@ -151,12 +159,13 @@ impl Proposer {
             return Ok(vec![refused; requests.len()]);
         }
 
-        let encoded: Vec<Vec<u8>> = requests.iter().map(cbor::to_vec).collect();
-        let bytes = encoded.iter().map(Vec::len).sum();
-        if bytes > MAX_BATCH_BYTES {
-            return Err(ProposeError::TooLarge(format!(
-                "{bytes} bytes exceed the limit of {MAX_BATCH_BYTES}"
-            )));
+        // A caller's batch would take the replies of those behind it in the entry.
+        if requests
+            .iter()
+            .any(|r| matches!(r.command, Command::Batch(_)))
+        {
+            let refused = Reply::refused(Kind::Invalid, "propose the single commands of a batch");
+            return Ok(vec![refused; requests.len()]);
         }
 
         let admits = requests
@@ -165,10 +174,23 @@ impl Proposer {
         let may_linger = requests
             .iter()
             .all(|request| request.command.is_step_of_task());
+        let replies = requests.len();
+        let packed = self.state.pack(requests);
+        let (requests, order) = packed.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+
+        let encoded: Vec<Vec<u8>> = requests.iter().map(cbor::to_vec).collect();
+        let bytes = encoded.iter().map(Vec::len).sum();
+        if bytes > MAX_BATCH_BYTES {
+            return Err(ProposeError::TooLarge(format!(
+                "{bytes} bytes exceed the limit of {MAX_BATCH_BYTES}"
+            )));
+        }
+
         let (reply_to, reply) = oneshot::channel();
         self.queue
             .try_send(Proposal {
                 requests: encoded,
+                replies,
                 bytes,
                 may_linger,
                 admits,
@@ -182,7 +204,7 @@ impl Proposer {
             })?;
 
         match timeout(PROPOSE_TIMEOUT, reply).await {
-            Ok(Ok(result)) => result,
+            Ok(Ok(result)) => result.map(|replies| order.restore(replies)),
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
             Err(_) => Err(ProposeError::Timeout),
         }
@@ -252,7 +274,7 @@ async fn run(
         let mut requests = Vec::with_capacity(batch.request_count);
         let mut callers = Vec::with_capacity(batch.proposals.len());
         for proposal in batch.proposals {
-            callers.push((proposal.requests.len(), proposal.reply_to));
+            callers.push((proposal.replies, proposal.reply_to));
             requests.extend(proposal.requests);
         }
         let entry = Entry::encode_parts(time.now_ms(), node, &requests);

@@ -10,7 +10,7 @@ use super::{
     },
     dedup,
     error::StateError,
-    level::BATCH_ROWS_LEVEL,
+    level::BATCH_LEVEL,
     reader::{self, get},
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
     stored_errors,
@@ -22,7 +22,7 @@ use crate::cluster::model::clocks::MAX_LOG_AHEAD_MS;
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// One reply for each request, in order.
+    /// One reply for each request, in order; for [`Command::Batch`], one for each of its steps.
     pub replies: Vec<Reply>,
     /// The changes, in order.
     pub events: Vec<Event>,
@@ -82,9 +82,13 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
         events: Vec::new(),
     };
 
-    let is_submission = |request: &&Request| matches!(request.command, Command::Submit { .. });
-    let submissions = entry.requests.iter().filter(is_submission).count();
-    context.batches.takes_tasks = old_level >= BATCH_ROWS_LEVEL && submissions > 1;
+    let submissions_in = |request: &Request| match &request.command {
+        Command::Submit { .. } => 1,
+        Command::Batch(batch) => batch.submissions(),
+        _ => 0,
+    };
+    let submissions: usize = entry.requests.iter().map(submissions_in).sum();
+    context.batches.takes_tasks = old_level >= BATCH_LEVEL && submissions > 1;
 
     let log_ahead_ms = before.time_ms.saturating_sub(entry.time_ms);
     if old_level >= REWIND_LEVEL && log_ahead_ms > MAX_LOG_AHEAD_MS {
@@ -94,14 +98,16 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
 
     let mut replies = Vec::with_capacity(entry.requests.len());
     for (at, request) in entry.requests.iter().enumerate() {
-        replies.push(if at < MAX_ENTRY_REQUESTS {
-            dedup::run_once(&mut context, request, EntryContext::run)?
-        } else {
-            Reply::refused(Kind::Busy, "too many requests in one entry")
-        });
+        match &request.command {
+            _ if at >= MAX_ENTRY_REQUESTS => {
+                replies.push(Reply::refused(Kind::Busy, "too many requests in one entry"));
+            }
+            Command::Batch(batch) => replies.extend(context.run_batch(batch)?),
+            _ => replies.push(dedup::run_once(&mut context, request, EntryContext::run)?),
+        }
     }
 
-    context.save_batches();
+    context.save_batches()?;
     let EntryContext {
         meta,
         level,
@@ -118,7 +124,7 @@ impl EntryContext<'_, '_> {
     fn run(&mut self, request: &Request) -> Result<Reply, StateError> {
         if !request.command.is_step_of_task() {
             self.assignees.clear();
-            self.save_batches();
+            self.save_batches()?;
         }
 
         match &request.command {
@@ -179,8 +185,8 @@ impl EntryContext<'_, '_> {
             Command::Registry(append) => self.append_to_registry(append),
             Command::Supersede { pins } => self.supersede(pins),
             Command::Prune { authors, results } => self.prune(authors, *results),
-            // `apply` refuses the whole entry before its first request runs.
-            Command::Unknown(_) => Err(StateError::Newer {
+            // `apply` runs a batch itself, and refuses an entry with an unknown command.
+            Command::Batch(_) | Command::Unknown(_) => Err(StateError::Newer {
                 index: self.index,
                 reason: "an unknown command".into(),
             }),

@@ -1,6 +1,6 @@
 //! Sans-IO: the rows of a batch: up to 64 tasks of one author that one log entry has accepted.
 //!
-//! From [`BATCH_ROWS_LEVEL`](super::level::BATCH_ROWS_LEVEL) on, such tasks share a row for their
+//! From [`BATCH_LEVEL`](super::level::BATCH_LEVEL) on, such tasks share a row for their
 //! specs, a row for their progress, and their index keys. Under its id a task has only its
 //! [`Place`]. The progress covers a first attempt that succeeds; a task to which anything else
 //! happens *leaves* its batch, and gets [rows of its own](super::task_rows).
@@ -8,12 +8,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use serde_bytes::{ByteArray, ByteBuf, Bytes};
+use serde_bytes::{ByteArray, ByteBuf};
 
 use super::{
     error::StateError,
     records::{self, TASK_STATES, TASKS, TaskRow},
     tasks::{digest, state_prefix},
+    view::StateRead,
 };
 use crate::base::{Cid, NodeId, PeerId, cbor};
 use crate::cluster::model::{ClusterId, Fence, Outcome, TaskId, TaskRecord, TaskSpec, TaskState};
@@ -38,9 +39,27 @@ pub(super) const BATCH_STATES: [TaskState; 3] = [
 /// A set of tasks of one batch, as bits.
 pub(super) type Positions = u64;
 
+/// The results and their sizes by position, of the tasks that have either.
+pub(super) type Outputs = BTreeMap<u8, (Option<Cid>, u64)>;
+
+/// The set with one position; empty for one that no batch has.
+pub(super) fn bit(position: u8) -> Positions {
+    Positions::checked_shl(1, position.into()).unwrap_or(0)
+}
+
+/// The positions of a set, in ascending order.
+pub(super) fn each_position(mut positions: Positions) -> impl Iterator<Item = u8> {
+    std::iter::from_fn(move || {
+        let first = (positions != 0).then(|| positions.trailing_zeros() as u8)?;
+        positions &= !bit(first);
+        Some(first)
+    })
+}
+
 /// Names a batch: the log index of its entry, and its number in that entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct BatchId {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BatchId {
     pub index: u64,
     pub number: u16,
 }
@@ -96,6 +115,12 @@ impl Place {
         .concat()
     }
 
+    /// `None` unless the task is in a batch.
+    pub(super) fn read(tables: &dyn StateRead, task: &TaskId) -> Result<Option<Place>, StateError> {
+        let bytes = tables.get(TASKS, &task.0)?;
+        Ok(bytes.and_then(|bytes| Place::decode(&bytes)))
+    }
+
     /// `None` for the value of a task that has its own rows.
     pub(super) fn decode(bytes: &[u8]) -> Option<Place> {
         let [PLACE_VERSION, batch @ .., position] = bytes else {
@@ -108,13 +133,55 @@ impl Place {
     }
 }
 
+/// A spec without its cluster and its author: nonce, kind, input, parameters, deadline and priority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpecFields(
+    ByteArray<16>,
+    String,
+    Option<Cid>,
+    BTreeMap<String, String>,
+    u64,
+    u8,
+);
+
+impl From<TaskSpec> for SpecFields {
+    fn from(spec: TaskSpec) -> Self {
+        let nonce = ByteArray::new(spec.nonce);
+        SpecFields(
+            nonce,
+            spec.kind,
+            spec.input,
+            spec.params,
+            spec.not_after_ms,
+            spec.priority,
+        )
+    }
+}
+
+impl SpecFields {
+    pub(super) fn into_spec(self, cluster: ClusterId, author: PeerId) -> TaskSpec {
+        let SpecFields(nonce, kind, input, params, not_after_ms, priority) = self;
+        TaskSpec {
+            cluster,
+            author,
+            nonce: nonce.into_array(),
+            kind,
+            input,
+            params,
+            not_after_ms,
+            priority,
+        }
+    }
+}
+
 /// What the tasks of a batch were submitted with. It is written once.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Specs {
     pub cluster: ClusterId,
     pub author: PeerId,
     pub accepted_ms: u64,
-    /// The latest deadline of the tasks.
+    /// The earliest and the latest deadline of the tasks.
+    pub first_deadline_ms: u64,
     pub not_after_ms: u64,
     /// When the last of the tasks was created, if they are transient.
     pub transient_since: Option<u64>,
@@ -129,6 +196,7 @@ impl Specs {
             cluster: first.cluster,
             author: first.author,
             accepted_ms,
+            first_deadline_ms: first.not_after_ms,
             not_after_ms: first.not_after_ms,
             transient_since: first.transient_since(),
             tasks: Vec::new(),
@@ -139,33 +207,22 @@ impl Specs {
         self.tasks.iter().map(|(id, _)| *id)
     }
 
+    pub(super) fn id_at(&self, position: u8) -> Option<TaskId> {
+        self.tasks.get(usize::from(position)).map(|(id, _)| *id)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.tasks.iter().map(|(_, spec)| spec.len()).sum()
     }
 
     /// Adds a task, and returns its position.
     pub(super) fn push(&mut self, id: TaskId, spec: &TaskSpec) -> u8 {
-        let TaskSpec {
-            nonce,
-            kind,
-            input,
-            params,
-            not_after_ms,
-            priority,
-            ..
-        } = spec;
-        let rest = (
-            Bytes::new(nonce),
-            kind,
-            input,
-            params,
-            not_after_ms,
-            priority,
-        );
+        let fields = cbor::to_vec(&SpecFields::from(spec.clone()));
 
-        self.not_after_ms = self.not_after_ms.max(*not_after_ms);
+        self.first_deadline_ms = self.first_deadline_ms.min(spec.not_after_ms);
+        self.not_after_ms = self.not_after_ms.max(spec.not_after_ms);
         self.transient_since = self.transient_since.max(spec.transient_since());
-        self.tasks.push((id, cbor::to_vec(&rest).into()));
+        self.tasks.push((id, fields.into()));
         (self.tasks.len() - 1) as u8
     }
 
@@ -177,19 +234,8 @@ impl Specs {
             });
         };
 
-        let (nonce, kind, input, params, not_after_ms, priority) =
-            records::decode_body(TASK_STATES, rest)?;
-        let spec = TaskSpec {
-            cluster: self.cluster,
-            author: self.author,
-            nonce: ByteArray::into_array(nonce),
-            kind,
-            input,
-            params,
-            not_after_ms,
-            priority,
-        };
-        Ok((*id, spec))
+        let fields: SpecFields = records::decode_body(TASK_STATES, rest)?;
+        Ok((*id, fields.into_spec(self.cluster, self.author)))
     }
 }
 
@@ -204,34 +250,45 @@ type Completion = (Positions, u64, u64);
 pub(super) struct Steps {
     assigned: Vec<Assignment>,
     completed: Vec<Completion>,
-    /// The results and their sizes, of the tasks that have either.
-    results: BTreeMap<u8, (Option<Cid>, u64)>,
+    results: Outputs,
     left: Positions,
 }
 
 impl Steps {
+    pub(super) fn assign(
+        &mut self,
+        tasks: Positions,
+        node: NodeId,
+        worker: PeerId,
+        Fence { epoch, index }: Fence,
+        time_ms: u64,
+    ) {
+        let is_same = |other: &&mut Assignment| (other.1, other.4) == (node, index);
+        match self.assigned.iter_mut().find(is_same) {
+            Some((positions, ..)) => *positions |= tasks,
+            None => self
+                .assigned
+                .push((tasks, node, worker, epoch, index, time_ms)),
+        }
+    }
+
+    pub(super) fn complete(&mut self, tasks: Positions, index: u64, time_ms: u64) {
+        match self.completed.last_mut().filter(|last| last.1 == index) {
+            Some((positions, ..)) => *positions |= tasks,
+            None => self.completed.push((tasks, index, time_ms)),
+        }
+    }
+
     /// Records the new state of a task. False if it has to leave the batch for that.
     pub(super) fn record(&mut self, position: u8, record: &TaskRecord) -> bool {
-        let bit = 1 << position;
-        let index = record.changed_index;
+        let bit = bit(position);
 
         match (record.state, record.node, record.worker, record.fence) {
             (TaskState::Assigned, Some(node), Some(worker), Some(fence)) => {
-                let is_same = |other: &&mut Assignment| (other.1, other.4) == (node, index);
-                match self.assigned.iter_mut().find(is_same) {
-                    Some((positions, ..)) => *positions |= bit,
-                    None => {
-                        let time_ms = record.changed_ms;
-                        self.assigned
-                            .push((bit, node, worker, fence.epoch, index, time_ms));
-                    }
-                }
+                self.assign(bit, node, worker, fence, record.changed_ms);
             }
             (TaskState::Completed, ..) => {
-                match self.completed.last_mut().filter(|last| last.1 == index) {
-                    Some((positions, ..)) => *positions |= bit,
-                    None => self.completed.push((bit, index, record.changed_ms)),
-                }
+                self.complete(bit, record.changed_index, record.changed_ms);
                 if record.result.is_some() || record.result_bytes > 0 {
                     self.results
                         .insert(position, (record.result, record.result_bytes));
@@ -283,12 +340,24 @@ impl Batch {
         positions & !steps.left
     }
 
+    /// The tasks whose attempt with `fence` runs on `node`.
+    pub(super) fn running(&self, node: NodeId, fence: Fence) -> Positions {
+        let attempt = (node, fence.epoch, fence.index);
+        let mut assignments = self.steps.assigned.iter();
+        let assignment = assignments.find(|step| (step.1, step.3, step.4) == attempt);
+        assignment.map_or(0, |step| step.0) & self.positions_in(TaskState::Assigned)
+    }
+
     /// The positions and ids of the tasks that are in the batch and in `state`.
     pub(super) fn tasks_in(&self, state: TaskState) -> impl Iterator<Item = (u8, TaskId)> {
         let positions = self.positions_in(state);
         (0..)
             .zip(self.specs.ids())
-            .filter(move |(position, _)| positions & (1 << position) != 0)
+            .filter(move |(position, _)| positions & bit(*position) != 0)
+    }
+
+    pub(super) fn has_results(&self) -> bool {
+        self.steps.results.values().any(|(cid, _)| cid.is_some())
     }
 
     /// Whether every task has completed or left.
@@ -299,7 +368,7 @@ impl Batch {
     /// A task's row; `None` if it has left.
     pub(super) fn row(&self, position: u8) -> Result<Option<TaskRow>, StateError> {
         let (id, spec) = self.specs.spec(position)?;
-        let bit = 1 << position;
+        let bit = bit(position);
         if self.steps.left & bit != 0 {
             return Ok(None);
         }

@@ -2,14 +2,18 @@
 //!
 //! An entry changes its batches in memory, and writes each once, in [`EntryContext::save_batches`].
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
 use super::{
     StateReader, TASK_KEPT_MS,
     apply::EntryContext,
-    batch_rows::{BATCH_STATES, Batch, BatchId, MAX_BATCH_TASKS, Place, Specs, batch_state_prefix},
+    batch_rows::{
+        BATCH_STATES, Batch, BatchId, MAX_BATCH_TASKS, Place, Specs, Steps, batch_state_prefix,
+    },
     error::StateError,
-    pruning::batch_prune_key,
     reader::next_key,
     records::{self, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     view::StateRead,
@@ -86,31 +90,32 @@ impl EntryContext<'_, '_> {
         self.view.put(TASKS, id.0, place.encode());
     }
 
-    /// Records a task's new state in its batch. False if it has left the batch, and needs rows.
-    pub(super) fn record_in_batch(
-        &mut self,
-        place: Place,
-        record: &TaskRecord,
-    ) -> Result<bool, StateError> {
-        if !self.batches.changed.contains_key(&place.batch) {
-            let stored = self.view.tasks.batch(self.view, place.batch)?;
-            let stored = stored.ok_or_else(|| StateError::Damaged {
-                table: TASKS,
-                reason: format!("task {} has no batch", record.id),
-            })?;
-            self.batches
-                .changed
-                .insert(place.batch, (stored.clone(), Some(stored)));
+    /// A batch with the changes of this entry; `None` if it was deleted.
+    pub(super) fn batch(&self, id: BatchId) -> Result<Option<Batch>, StateError> {
+        match self.batches.changed.get(&id) {
+            Some((batch, _)) => Ok(Some(batch.clone())),
+            None => self.view.tasks.batch(self.view, id),
         }
+    }
 
-        let changed = self.batches.changed.get_mut(&place.batch);
-        Ok(changed.is_some_and(|(batch, _)| {
-            Arc::make_mut(&mut batch.steps).record(place.position, record)
-        }))
+    /// The progress of a batch, to be changed.
+    pub(super) fn steps_of(&mut self, id: BatchId) -> Result<&mut Steps, StateError> {
+        let (batch, _) = match self.batches.changed.entry(id) {
+            Entry::Occupied(changed) => changed.into_mut(),
+            Entry::Vacant(unchanged) => {
+                let stored = self.view.tasks.batch(self.view, id)?;
+                let stored = stored.ok_or_else(|| StateError::Damaged {
+                    table: TASKS,
+                    reason: format!("a batch of entry {} is missing", id.index),
+                })?;
+                unchanged.insert((stored.clone(), Some(stored)))
+            }
+        };
+        Ok(Arc::make_mut(&mut batch.steps))
     }
 
     /// Writes the changed batches and their index keys.
-    pub(super) fn save_batches(&mut self) {
+    pub(super) fn save_batches(&mut self) -> Result<(), StateError> {
         for (id, (batch, stored)) in std::mem::take(&mut self.batches.changed) {
             for state in BATCH_STATES {
                 let has_tasks = |batch: &Batch| batch.positions_in(state) != 0;
@@ -121,11 +126,9 @@ impl EntryContext<'_, '_> {
                 }
             }
 
-            if batch.has_ended() {
+            if batch.has_ended() && !stored.as_ref().is_some_and(Batch::has_ended) {
                 self.view.put(TASK_ENDS, end_key(&batch), Vec::new());
-                if let Some(key) = batch_prune_key(&batch) {
-                    self.view.put(TASK_STATES, key, Vec::new());
-                }
+                self.index_batch(&batch)?;
             }
 
             if stored.is_none() {
@@ -135,6 +138,7 @@ impl EntryContext<'_, '_> {
             let steps = self.view.tasks.encode_steps(batch);
             self.view.put(TASK_STATES, id.progress_key(), steps);
         }
+        Ok(())
     }
 
     /// Deletes a batch that has ended, with its tasks and the pins of their results. Those that
@@ -152,10 +156,10 @@ impl EntryContext<'_, '_> {
 
         let id = batch.id;
         let index_key = id.state_key(TaskState::Completed);
-        let keys = [id.specs_key(), id.progress_key(), index_key];
-        for key in keys.into_iter().chain(batch_prune_key(batch)) {
+        for key in [id.specs_key(), id.progress_key(), index_key] {
             self.view.delete(TASK_STATES, key);
         }
+        self.unindex_batch(batch)?;
         self.view.delete(TASK_ENDS, end_key(batch));
         Ok(count)
     }

@@ -296,6 +296,9 @@ pub enum Command {
     /// Adds rows about datasets and models, and changes their holds with them; from feature level 6
     /// on.
     Registry(Box<super::registry::Append>),
+    /// Accepts, assigns or completes many tasks, with a reply for each step; from feature level 7
+    /// on. Only the leader's proposer makes it, from the single commands.
+    Batch(Box<super::batch_commands::BatchCommand>),
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the
     /// log stops, because its state would diverge.
     #[serde(skip)]

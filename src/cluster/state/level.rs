@@ -41,13 +41,15 @@ pub(crate) const UNDO_LEVEL: u32 = 7;
 pub(crate) const REKEY_LEVEL: u32 = 7;
 /// From this level on no leader deletes a transient task before the cluster is full.
 pub(crate) const FULL_RETENTION_LEVEL: u32 = 7;
-/// From this level on the tasks that one entry accepts share their rows.
-pub(super) const BATCH_ROWS_LEVEL: u32 = 7;
+/// From this level on the tasks that one entry accepts share their rows, and there is
+/// [`Command::Batch`].
+pub(super) const BATCH_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Command::Batch(_) => BATCH_LEVEL,
             Command::Registry(_) => HOLDS_LEVEL,
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
             Command::Prune { .. } => PRUNE_LEVEL,

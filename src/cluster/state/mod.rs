@@ -9,6 +9,7 @@
 pub(crate) mod admission;
 pub mod apply;
 pub(crate) mod backups;
+mod batch_commands;
 mod batch_rows;
 mod batches;
 pub(crate) mod catalog;
@@ -22,6 +23,7 @@ pub(crate) mod legacy;
 mod level;
 mod member_cache;
 mod members;
+mod packing;
 mod pins;
 mod pruning;
 pub mod reader;
@@ -66,7 +68,8 @@ pub const FIRST_EPOCH: u16 = 1;
 
 /// The limit of tasks that have not ended; further submissions are refused as busy.
 pub const MAX_LIVE_TASKS: u64 = 100_000;
-/// The limit of task records, ended tasks included, without the reserve for authors that have few.
+/// The limit of task records, ended tasks included, without the reserve for authors that have few
+/// and the transient ones of a fast flow.
 pub const MAX_TASKS: u64 = 1_000_000;
 /// Task records beyond [`MAX_TASKS`] that are reserved for authors that have few.
 pub(crate) const RESERVED_TASKS: u64 = 100_000;

@@ -4,6 +4,9 @@
 //! A record also keeps a repeated spec from running again. For deleted records a watermark does
 //! that: the latest creation time of any deleted task. An unknown transient task that is not newer
 //! is refused.
+//!
+//! A fast flow completes more than [`MAX_TASKS`](super::MAX_TASKS) within [`TRANSIENT_KEPT_MS`]. So
+//! the records of batches that wait in the index are counted, and are allowed beside that limit.
 
 use super::{
     StateReader,
@@ -33,6 +36,11 @@ const BATCH: usize = 500;
 const PREFIX: u8 = 0x80;
 /// The key of the watermark in [`META`].
 const WATERMARK: &[u8] = b"pruned";
+/// The key of the number of passing records in [`META`]: those of batches in the index that have no
+/// results, and so nothing that could keep them.
+const PASSING: &[u8] = b"passing";
+/// Further passing records count like all others.
+pub(super) const MAX_PASSING: u64 = 4_000_000;
 
 fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
     [&[PREFIX][..], &due_ms.to_be_bytes(), id].concat()
@@ -54,7 +62,7 @@ pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
 }
 
 /// As [`prune_key`], for a batch that has ended.
-pub(super) fn batch_prune_key(batch: &Batch) -> Option<Vec<u8>> {
+fn batch_prune_key(batch: &Batch) -> Option<Vec<u8>> {
     let last_ms = batch.specs.transient_since?.max(batch.steps.completed_ms());
     let due_ms = last_ms.saturating_add(TRANSIENT_KEPT_MS);
     Some(key(due_ms, &batch.id.to_bytes()))
@@ -65,7 +73,29 @@ fn due(tables: &dyn StateRead, now_ms: u64, limit: usize) -> Result<Vec<Row>, St
     tables.range(TASK_STATES, &[PREFIX], Some(&key(now_ms, &[])), limit)
 }
 
+/// How many of a batch's records are passing while it is in the index.
+fn passing_in(batch: &Batch) -> u64 {
+    if batch.has_results() {
+        return 0;
+    }
+    batch.positions_in(TaskState::Completed).count_ones().into()
+}
+
+fn passing(tables: &dyn StateRead) -> Result<u64, StateError> {
+    Ok(get(tables, META, PASSING)?.unwrap_or(0))
+}
+
+/// How many of `records` count towards [`MAX_TASKS`](super::MAX_TASKS).
+pub(super) fn limited(tables: &dyn StateRead, records: u64) -> Result<u64, StateError> {
+    Ok(records.saturating_sub(passing(tables)?.min(MAX_PASSING)))
+}
+
 impl<R: StateRead> StateReader<R> {
+    /// The number of task records that count towards [`MAX_TASKS`](super::MAX_TASKS).
+    pub(crate) fn limited_tasks(&self) -> Result<u64, StateError> {
+        limited(&self.tables, self.meta()?.tasks)
+    }
+
     /// Whether a record is old enough to be pruned at `now_ms`.
     pub fn can_prune(&self, now_ms: u64) -> Result<bool, StateError> {
         Ok(!due(&self.tables, now_ms, 1)?.is_empty())
@@ -73,6 +103,33 @@ impl<R: StateRead> StateReader<R> {
 }
 
 impl EntryContext<'_, '_> {
+    /// Adds a batch that has just ended to the index, if it is transient.
+    pub(super) fn index_batch(&mut self, batch: &Batch) -> Result<(), StateError> {
+        if let Some(key) = batch_prune_key(batch) {
+            self.view.put(TASK_STATES, key, Vec::new());
+            self.set_passing(passing(self.view)? + passing_in(batch));
+        }
+        Ok(())
+    }
+
+    /// Removes a batch from the index, if it is there.
+    pub(super) fn unindex_batch(&mut self, batch: &Batch) -> Result<(), StateError> {
+        if let Some(key) = batch_prune_key(batch)
+            && self.view.get(TASK_STATES, &key)?.is_some()
+        {
+            self.view.delete(TASK_STATES, key);
+            self.set_passing(passing(self.view)?.saturating_sub(passing_in(batch)));
+        }
+        Ok(())
+    }
+
+    fn set_passing(&mut self, count: u64) {
+        match count {
+            0 => self.view.delete(META, PASSING),
+            _ => self.view.put(META, PASSING, records::encode(&count)),
+        }
+    }
+
     fn watermark(&self) -> Result<Option<u64>, StateError> {
         get(self.view, META, WATERMARK)
     }
@@ -100,15 +157,16 @@ impl EntryContext<'_, '_> {
             let id = key.get(STATE_KEY_ID_OFFSET..).unwrap_or_default();
             if let Some(id) = BatchId::from_bytes(id) {
                 let may_go = |batch: &Batch| {
-                    let mut tasks = batch.tasks_in(TaskState::Completed);
-                    authors.contains(&batch.specs.author)
-                        && (results || tasks.all(|(position, _)| !batch.steps.has_result(position)))
+                    authors.contains(&batch.specs.author) && (results || !batch.has_results())
                 };
-                if let Some(batch) = self.view.tasks.batch(self.view, id)?.filter(may_go) {
-                    watermark = watermark.max(batch.specs.transient_since);
-                    visited += self.delete_batch(&batch)?;
+                match self.batch(id)? {
+                    Some(batch) if may_go(&batch) => {
+                        watermark = watermark.max(batch.specs.transient_since);
+                        visited += self.delete_batch(&batch)?;
+                    }
+                    Some(batch) => self.unindex_batch(&batch)?,
+                    None => self.view.delete(TASK_STATES, key),
                 }
-                self.view.delete(TASK_STATES, key);
                 continue;
             }
 

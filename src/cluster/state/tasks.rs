@@ -20,7 +20,7 @@ use super::{
     error::StateError,
     level::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
     pins::pin_limit_reached,
-    pruning::prune_key,
+    pruning::{self, prune_key},
     reader::{get, id_of, member_row},
     records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     stored_errors,
@@ -90,7 +90,7 @@ impl EntryContext<'_, '_> {
         }
 
         if let Some(place) = row.place.take() {
-            if self.record_in_batch(place, record)? {
+            if self.steps_of(place.batch)?.record(place.position, record) {
                 return Ok(());
             }
             self.view
@@ -149,6 +149,16 @@ impl EntryContext<'_, '_> {
     }
 
     pub(super) fn submit(&mut self, task: &TaskId, spec: &TaskSpec) -> Result<Reply, StateError> {
+        self.submit_hashed(task, spec, spec.id())
+    }
+
+    /// As [`EntryContext::submit`], where `hash` is that of `spec`.
+    pub(super) fn submit_hashed(
+        &mut self,
+        task: &TaskId,
+        spec: &TaskSpec,
+        hash: TaskId,
+    ) -> Result<Reply, StateError> {
         if let Some(row) = self.task_row(task)? {
             if row.record.spec != *spec {
                 return Ok(Reply::refused(
@@ -163,7 +173,7 @@ impl EntryContext<'_, '_> {
             });
         }
 
-        if let Some(refusal) = self.check_new_task(task, spec)? {
+        if let Some(refusal) = self.check_new_task(task, spec, hash)? {
             return Ok(refusal);
         }
 
@@ -198,7 +208,12 @@ impl EntryContext<'_, '_> {
     }
 
     /// Returns the refusal of a task that has no record yet, or `None` if it can be accepted.
-    fn check_new_task(&self, task: &TaskId, spec: &TaskSpec) -> Result<Option<Reply>, StateError> {
+    fn check_new_task(
+        &self,
+        task: &TaskId,
+        spec: &TaskSpec,
+        hash: TaskId,
+    ) -> Result<Option<Reply>, StateError> {
         let refuse = |kind: Kind, message: &str| Ok(Some(Reply::refused(kind, message)));
 
         let keys = || super::StateReader::new(&*self.view).key_history();
@@ -208,7 +223,7 @@ impl EntryContext<'_, '_> {
         if let Err(error) = spec.check_sizes() {
             return refuse(Kind::Invalid, &error.to_string());
         }
-        if spec.id() != *task {
+        if hash != *task {
             return refuse(Kind::Invalid, "the task's id is not the hash of its spec");
         }
 
@@ -239,14 +254,17 @@ impl EntryContext<'_, '_> {
         } else {
             0
         };
-        if self.meta.live_tasks >= MAX_LIVE_TASKS || self.meta.tasks >= MAX_TASKS + reserve {
+        let limit = MAX_TASKS + reserve;
+        let is_full =
+            self.meta.tasks >= limit && pruning::limited(self.view, self.meta.tasks)? >= limit;
+        if self.meta.live_tasks >= MAX_LIVE_TASKS || is_full {
             return refuse(Kind::Busy, "too many tasks; try again later");
         }
         Ok(None)
     }
 
     /// The peer id of a member that takes tasks.
-    fn assignee(&mut self, node: NodeId) -> Result<Option<PeerId>, StateError> {
+    pub(super) fn assignee(&mut self, node: NodeId) -> Result<Option<PeerId>, StateError> {
         if let Some(known) = self.assignees.get(&node) {
             return Ok(*known);
         }

@@ -1,110 +1,15 @@
-//! Proposes new tasks, and the assignments that the scheduler has chosen.
+//! Proposes the assignments that the scheduler has chosen.
 
 use super::{
-    leader_core::{Completion, Leader, Submission, SubmitReply},
+    leader_core::{Completion, Leader},
     round::Choice,
-    slots::Demand,
 };
-use crate::base::NodeId;
 use crate::cluster::local::boot_ms;
-use crate::cluster::model::{ReceiptBody, TaskId, TaskSpec, spec::BULK};
+use crate::cluster::model::TaskId;
 use crate::cluster::raft::ProposeError;
 use crate::cluster::state::{Command, Reply};
 
 impl Leader {
-    /// Proposes a spec. When a worker is free for a task without input, the same entry assigns it,
-    /// which saves one round of disk writes.
-    pub(super) fn submit(&mut self, task: TaskId, spec: TaskSpec, answer: Option<SubmitReply>) {
-        if spec.params.contains_key(BULK) {
-            self.prefetch.bulk_submitted(boot_ms());
-        }
-
-        let node = self.choose_idle_member(&task, &spec);
-        let author = spec.author;
-        let audience = self.audiences.get(&task).copied().unwrap_or_default();
-        if let Some(node) = node {
-            self.reserve(task, node, &spec);
-        }
-
-        let mut commands = vec![Command::Submit { task, spec }];
-        if let Some(node) = node {
-            self.pending.in_flight.insert(task, node);
-            commands.push(Command::Assign {
-                task,
-                node,
-                attempt: 1,
-            });
-        }
-
-        let submission = Submission {
-            task,
-            author,
-            audience,
-            placed: node.is_some(),
-            answer,
-        };
-        let proposal = self.propose(commands);
-        self.start(async move { Completion::Submitted(submission, proposal.await) });
-    }
-
-    /// A free member for a new task, if the queue is empty and the task has no input.
-    fn choose_idle_member(&mut self, task: &TaskId, spec: &TaskSpec) -> Option<NodeId> {
-        let known =
-            self.pending.in_flight.contains_key(task) || self.pending.keys.contains_key(task);
-        if !self.ready || known || spec.near().is_some() || !self.pending.queue.is_empty() {
-            return None;
-        }
-        self.choose_at_once(Demand::of(spec), boot_ms())
-    }
-
-    /// Handles the result of a spec's proposal: a submitter by RPC gets the reply, one by gossip a
-    /// receipt. If the assignment in the same entry failed, the task is queued.
-    pub(super) fn submitted(
-        &mut self,
-        submission: Submission,
-        replies: Result<Vec<Reply>, ProposeError>,
-    ) {
-        let Submission {
-            task,
-            author,
-            audience,
-            placed,
-            answer,
-        } = submission;
-
-        let mut replies = replies.map(Vec::into_iter);
-        let reply = match &mut replies {
-            Ok(replies) => replies.next().ok_or(ProposeError::Timeout),
-            Err(e) => Err(e.clone()),
-        };
-        if !matches!(reply, Ok(Reply::Task { .. })) {
-            self.submitted_via.remove(&task);
-            self.audiences.remove(&task);
-        }
-        if placed {
-            self.assigned(vec![task], replies.map(Iterator::collect));
-        }
-
-        match (answer, reply) {
-            // A submitter that no longer waits submits again.
-            (Some(answer), reply) => drop(answer.send(reply)),
-            (None, Ok(Reply::Task { id, index, .. })) => {
-                self.receipt(
-                    audience,
-                    ReceiptBody::Accepted {
-                        task: id,
-                        log_index: index,
-                    },
-                );
-            }
-            (None, Ok(Reply::Refused { kind, message })) => {
-                self.refuse_spec(author, task, kind, &message)
-            }
-            (None, Ok(_)) => {}
-            (None, Err(e)) => debug!(%task, "failed to propose a spec: {e}"),
-        }
-    }
-
     /// Queries holders and chooses workers for the queued tasks, then proposes the assignments.
     pub fn assign_pending(&mut self) {
         if !self.ready
@@ -143,8 +48,7 @@ impl Leader {
         self.start(async move { Completion::Assigned(tasks, proposal.await) });
     }
 
-    /// Handles the result of proposed assignments. Log events announce those that succeeded; the
-    /// other tasks are queued again.
+    /// Handles the result of proposed assignments. Log events announce those that succeeded.
     pub(super) fn assigned(
         &mut self,
         tasks: Vec<TaskId>,
@@ -158,21 +62,27 @@ impl Leader {
             }
         };
 
-        for (i, task) in tasks.iter().enumerate() {
-            match replies.get(i) {
-                Some(Reply::Assigned { .. }) => continue,
-                Some(Reply::Refused { message, .. }) => {
-                    debug!(%task, "an assignment was refused: {message}")
-                }
-                _ => {}
-            }
-
-            self.pending.in_flight.remove(task);
-            if self.leases().current(task).is_none() {
-                self.reservations.release(task);
-            }
-            self.enqueue(*task);
+        let mut replies = replies.into_iter();
+        for task in tasks {
+            self.settle_assignment(task, replies.next());
         }
+    }
+
+    /// Queues a task again unless `reply` has assigned it.
+    pub(super) fn settle_assignment(&mut self, task: TaskId, reply: Option<Reply>) {
+        match reply {
+            Some(Reply::Assigned { .. }) => return,
+            Some(Reply::Refused { message, .. }) => {
+                debug!(%task, "an assignment was refused: {message}")
+            }
+            _ => {}
+        }
+
+        self.pending.in_flight.remove(&task);
+        if self.leases().current(&task).is_none() {
+            self.reservations.release(&task);
+        }
+        self.enqueue(task);
     }
 }
 
@@ -184,6 +94,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::base::NodeId;
     use crate::cluster::{Fence, Via, tests::Node};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,6 +22,7 @@ use super::{
     reservations::Reservations,
     retention::Retention,
     slots::Slots,
+    submission::{Submission, Submissions},
 };
 use crate::base::{Cid, HasKind, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{Link, session::ToWorker};
@@ -59,8 +60,8 @@ const PAGE_SIZE: usize = 1_000;
 pub(super) enum Completion {
     /// Whether a majority confirmed the leadership.
     Confirmed(bool),
-    /// A spec was proposed.
-    Submitted(Submission, Result<Vec<Reply>, ProposeError>),
+    /// Specs were proposed.
+    Submitted(Vec<Submission>, Result<Vec<Reply>, ProposeError>),
     /// Assignments were proposed.
     Assigned(Vec<TaskId>, Result<Vec<Reply>, ProposeError>),
     /// Leases and tasks were expired.
@@ -77,17 +78,6 @@ pub(super) enum Completion {
     Refused(TaskId),
     /// The sizes of these tasks' inputs.
     Sized(Vec<TaskId>, Vec<Option<u64>>),
-}
-
-/// A spec that is being proposed.
-pub(super) struct Submission {
-    pub task: TaskId,
-    pub author: PeerId,
-    pub audience: Audience,
-    /// Whether the same entry assigns it to a worker.
-    pub placed: bool,
-    /// The submitter that waits for the reply; none for a spec from the tasks topic.
-    pub answer: Option<SubmitReply>,
 }
 
 /// Carries the reply to a submitter.
@@ -138,6 +128,8 @@ pub(super) struct Leader {
     /// The queue of receipts and refusals to publish.
     pub notices: mpsc::Sender<Notice>,
     pub sessions: BTreeMap<NodeId, MemberSession>,
+    /// The sum of the capacities of the workers in `sessions`.
+    pub worker_slots: u64,
     /// The members that have opened a session since the queued tasks' holders were asked.
     pub new_sessions: BTreeSet<NodeId>,
     pub view: MemberView,
@@ -148,6 +140,7 @@ pub(super) struct Leader {
     pub next_guess: NodeId,
     pub heartbeats: Arc<Heartbeats>,
     pub reservations: Reservations,
+    pub submissions: Submissions,
     pub pending: PendingTasks,
     /// Deadlines of tasks that have not ended: (milliseconds since 1970, task).
     pub deadlines: BTreeSet<(u64, TaskId)>,
@@ -193,6 +186,7 @@ impl Leader {
             placed_on: server.placed_on.clone(),
             notices,
             sessions: BTreeMap::new(),
+            worker_slots: 0,
             new_sessions: BTreeSet::new(),
             view: MemberView::default(),
             slots: Slots::default(),
@@ -200,6 +194,7 @@ impl Leader {
             author_holders: RecentHolders::new(),
             next_guess: NodeId(0),
             heartbeats: Arc::default(),
+            submissions: Submissions::default(),
             pending: PendingTasks::default(),
             deadlines: BTreeSet::new(),
             submitted_via: HashMap::new(),
@@ -236,9 +231,9 @@ impl Leader {
         }
     }
 
-    /// How much background work is running.
+    /// How much background work is running; each new task counts.
     pub fn work(&self) -> usize {
-        self.work.len()
+        self.work.len() + self.submissions.len()
     }
 
     /// Starts background work, whose result goes to [`Leader::handle_completion`].
@@ -369,7 +364,7 @@ impl Leader {
                     self.reload();
                 }
             }
-            Completion::Submitted(submission, replies) => self.submitted(submission, replies),
+            Completion::Submitted(submissions, replies) => self.submitted(submissions, replies),
             Completion::Assigned(tasks, replies) => self.assigned(tasks, replies),
             Completion::Expired => self.expiring = false,
             Completion::Returned => {}
@@ -397,7 +392,7 @@ impl Leader {
             Ok(None) => {
                 if let Some(reason) = self.unknown_kind_error(&spec.kind) {
                     Ok(Reply::refused(Kind::Invalid, reason))
-                } else if self.work.len() >= MAX_WORK {
+                } else if self.work() >= MAX_WORK {
                     Err(ProposeError::Busy)
                 } else if let Some(reason) = self.over_quota(&spec.author) {
                     Ok(Reply::refused(Kind::Busy, reason))
@@ -507,6 +502,9 @@ impl Leader {
         self.view.connected(node, role, &kinds);
         self.slots.add(node, role, &kinds);
         self.reservations.changed.insert(node);
+        if role == Role::Worker {
+            self.worker_slots += u64::from(capacity);
+        }
         self.sessions.insert(
             node,
             MemberSession {
@@ -540,6 +538,9 @@ impl Leader {
 
     pub fn close_session(&mut self, node: NodeId) {
         if let Some(session) = self.sessions.remove(&node) {
+            if session.role == Role::Worker {
+                self.worker_slots -= u64::from(session.capacity);
+            }
             self.view.disconnected(node, session.role, &session.kinds);
             self.slots.remove(node);
             self.pending.lanes.wake(node);

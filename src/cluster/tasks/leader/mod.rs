@@ -3,8 +3,9 @@
 //! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first
 //! renews every lease. Start with [`leader_core`]. [`member_view`], [`slots`], [`holders`] and
 //! [`lanes`] are in-memory views that replace scans of the state. [`quota`], [`turns`], [`queue`],
-//! [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`] and [`retention`] are timed
-//! work, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
+//! [`candidates`], [`round`], [`submission`] and [`assignment`] schedule, [`periodic`] and
+//! [`retention`] are timed work, [`receipts`], [`pending_reason`] and [`explanation`] answer
+//! submitters.
 
 mod assignment;
 mod candidates;
@@ -25,6 +26,7 @@ mod reservations;
 mod retention;
 mod round;
 mod slots;
+mod submission;
 mod transfers;
 mod turns;
 
@@ -251,6 +253,7 @@ async fn run_as_leader(
                 unaccepted.accepted(&task);
                 leader.submit_gossiped(task, signed, Audience::Everyone);
             }
+            leader.propose_submissions();
         }
 
         let mut first = None;
@@ -306,6 +309,7 @@ async fn run_as_leader(
             leader.handle_completion(done);
         }
 
+        leader.propose_submissions();
         leader.assign_pending();
         server
             .raft

@@ -105,6 +105,11 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
+    /// The number of tasks that have a reservation.
+    pub fn len(&self) -> usize {
+        self.tasks.len()
+    }
+
     /// Records the features and slots that a member's new session offers.
     pub fn offer(&mut self, node: NodeId, kinds: &[String]) {
         let feature = |entry: &String| {

@@ -120,7 +120,7 @@ async fn prune_to_limit(
     }
 
     // Under a steady flow the number stays near the limit, and new tasks take it above at once.
-    let left = records()?;
+    let left = raft.state().limited_tasks().map_err(storage)?;
     let keeps_up = left < max_records + RESERVED_TASKS / 2
         && raft.state().can_prune(now_ms).map_err(storage)?;
     Ok((left >= max_records && !keeps_up).then_some(authors))
@@ -198,7 +198,11 @@ mod tests {
             .unwrap()
             .id;
         let of_another = run(&leecher).await;
-        let many = futures::future::join_all((0..PRUNE_ABOVE).map(|_| run(&master))).await;
+        // One by one, since the records of a batch would be allowed beside the limit.
+        let mut many = Vec::new();
+        for _ in 0..PRUNE_ABOVE {
+            many.push(run(&master).await);
+        }
 
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
         leader
@@ -282,9 +286,10 @@ mod tests {
         })
         .await;
 
-        // At the limit, with records that are due: nothing is deleted, and nobody is refused.
+        // At the limit no task is refused and nothing is deleted, before and after records are due.
         let kept = publish(&leecher, 2, false).await;
         let transient = publish(&leecher, PRUNE_ABOVE - 2, true).await;
+        assert_eq!(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap(), None);
         master.cluster.set_time_skipped(180_000);
         poll("the records are due", async || {
             raft.state().can_prune(raft.now_ms()).unwrap().then_some(())

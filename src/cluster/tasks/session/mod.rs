@@ -7,6 +7,7 @@
 //! acknowledged heartbeat for 7.5 s of boot time has stopped its attempts.
 
 pub mod client;
+mod commits;
 pub mod outbox;
 pub mod runner;
 pub mod server;

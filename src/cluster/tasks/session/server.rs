@@ -11,30 +11,27 @@ use std::{
 };
 
 use futures::{
-    AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt,
-    future::{BoxFuture, Fuse, FusedFuture},
-    stream::FuturesUnordered,
+    AsyncReadExt, AsyncWriteExt, FutureExt,
+    future::{Fuse, FusedFuture},
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::patience;
-use crate::base::{
-    Kind, NodeId, PeerId, Role, frame,
-    retry::{self, Retry},
-    time,
+use super::{
+    commits::{Commits, Report},
+    patience,
 };
+use crate::base::{Kind, NodeId, PeerId, Role, frame, time};
 use crate::cluster::link::session::{
-    HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict,
+    HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker,
 };
 use crate::cluster::local::{
     boot_ms,
     peer_limits::{PeerLimits, Permit},
 };
 use crate::cluster::membership::admission::OUTDATED;
-use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, storage};
-use crate::cluster::raft::{ProposeError, Raft};
-use crate::cluster::state::{Command, MAX_MEMBERS, Reply, Request};
+use crate::cluster::model::{ClusterError, Fence, TaskId, storage};
+use crate::cluster::state::MAX_MEMBERS;
 use crate::cluster::tasks::{
     TaskServer,
     leader::{Heartbeats, LeaderMsg, NewSession},
@@ -51,8 +48,6 @@ const MAX_SESSIONS: usize = MAX_MEMBERS as usize + ACCEPT_BACKLOG;
 const MAX_QUEUED_FRAMES: usize = 256;
 /// Messages queued for a worker; a worker that does not keep up loses its session.
 const MAX_QUEUED_MESSAGES: usize = 4 * MAX_WINDOW;
-/// Concurrent commits of outcomes of one worker.
-const MAX_COMMITS: usize = MAX_RUNNING;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without a heartbeat after which a session ends, beside [`patience`] and the leader's own
@@ -324,9 +319,6 @@ fn authenticate(
     })
 }
 
-/// A commit of an outcome in progress; yields the outcome's sequence number and the verdict.
-type Commit = BoxFuture<'static, Result<(u64, Verdict), ClusterError>>;
-
 /// A session's id, and the member that has opened it.
 struct SessionIdentity {
     node: NodeId,
@@ -346,7 +338,8 @@ async fn forward(
 ) -> Result<(), ClusterError> {
     let mut leads = server.raft.watch_leads();
     let mut masters = server.link.watch_masters();
-    let mut commits: FuturesUnordered<Commit> = FuturesUnordered::new();
+    let mut received = Vec::new();
+    let mut commits = Commits::new(server.raft.clone(), node);
     let timeout = || HEARTBEAT_TIMEOUT + patience(&server.link);
     let silence = tokio::time::sleep(timeout());
     let mut own_delay_ms = server.members.own_delay_ms();
@@ -373,26 +366,33 @@ async fn forward(
 
         for_scheduler.truncate(MAX_QUEUED_MESSAGES);
         let message = tokio::select! {
-            message = from_worker.recv(), if commits.len() < MAX_COMMITS => match message {
-                None => break Ok(()),
-                Some(ToLeader::Complete { seq, task, fence, outcome }) => {
-                    commits.push(commit(server.raft.clone(), node, seq, task, fence, outcome));
-                    continue;
+            count = from_worker.recv_many(&mut received, MAX_QUEUED_FRAMES), if !commits.is_full() => {
+                if count == 0 {
+                    break Ok(());
                 }
-                Some(ToLeader::Beat { seq, mut running }) => {
-                    running.truncate(MAX_RUNNING);
-                    silence.as_mut().reset(deadline(timeout()));
-                    own_delay_ms = server.members.own_delay_ms();
-                    heard(server, node, role);
-                    next_beat = Some((seq, running));
-                    continue;
+
+                let mut reports = Vec::new();
+                for message in std::mem::take(&mut received) {
+                    match message {
+                        ToLeader::Complete { seq, task, fence, outcome } => {
+                            reports.push(Report { seq, task, fence, outcome });
+                        }
+                        ToLeader::Beat { seq, mut running } => {
+                            running.truncate(MAX_RUNNING);
+                            silence.as_mut().reset(deadline(timeout()));
+                            own_delay_ms = server.members.own_delay_ms();
+                            heard(server, node, role);
+                            next_beat = Some((seq, running));
+                        }
+                        ToLeader::Holds { query, held } => {
+                            for_scheduler.push_back(LeaderMsg::Holds { node, query, held });
+                        }
+                        ToLeader::Hello { .. } => {}
+                    }
                 }
-                Some(ToLeader::Holds { query, held }) => {
-                    for_scheduler.push_back(LeaderMsg::Holds { node, query, held });
-                    continue;
-                }
-                Some(ToLeader::Hello { .. }) => continue,
-            },
+                commits.start(reports);
+                continue;
+            }
             (seq, due) = &mut renewal => {
                 for (task, fence) in due.cancel {
                     write(to_worker, ToWorker::Cancel { task, fence }).await?;
@@ -408,13 +408,13 @@ async fn forward(
                 permit.send(message);
                 continue;
             }
-            Some(done) = commits.next(), if !commits.is_empty() => match done {
-                Ok((seq, verdict)) => {
+            Some(verdicts) = commits.next() => {
+                for (seq, verdict) in verdicts? {
                     server.link.metrics.decided(verdict.as_str());
-                    ToWorker::CompleteAck { seq, verdict }
+                    write(to_worker, ToWorker::CompleteAck { seq, verdict }).await?;
                 }
-                Err(e) => break Err(e),
-            },
+                continue;
+            }
             message = from_scheduler.recv() => match message {
                 Some(message) => message,
                 // The leader's task has ended the session.
@@ -457,56 +457,6 @@ fn heard(server: &TaskServer, node: NodeId, role: Role) {
 
 fn deadline(timeout: Duration) -> tokio::time::Instant {
     tokio::time::Instant::from_std(time::now() + timeout)
-}
-
-/// Proposes an outcome, and retries while the log is busy.
-fn commit(
-    raft: Raft,
-    node: NodeId,
-    seq: u64,
-    task: TaskId,
-    fence: Fence,
-    outcome: Outcome,
-) -> Commit {
-    async move {
-        let holders = match &outcome {
-            Outcome::Success {
-                result: Some(_), ..
-            } => vec![node],
-            _ => Vec::new(),
-        };
-        let request = Request::once(Command::Complete {
-            task,
-            fence,
-            node,
-            outcome,
-            holders,
-        });
-
-        let mut retry = Retry::new(retry::CONNECT);
-        loop {
-            match raft.propose(vec![request.clone()]).await {
-                Ok(replies) => match replies.into_iter().next() {
-                    Some(Reply::Completed { .. }) => return Ok((seq, Verdict::Accepted)),
-                    Some(Reply::Refused {
-                        kind: Kind::Busy, ..
-                    }) => {}
-                    // An old attempt, or a deleted task.
-                    _ => return Ok((seq, Verdict::Stale)),
-                },
-                Err(ProposeError::Busy | ProposeError::Timeout) => {}
-                // A leader that briefly misses its majority need not redirect the worker.
-                Err(ProposeError::NotLeader { .. }) if raft.watch().borrow().is_leader => {}
-                Err(e) => {
-                    return Err(ClusterError::NoLeader {
-                        reason: e.to_string(),
-                    });
-                }
-            }
-            retry.wait().await;
-        }
-    }
-    .boxed()
 }
 
 #[cfg(test)]
