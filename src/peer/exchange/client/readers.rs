@@ -28,7 +28,7 @@ pub(super) const MAX_PRIORITY: i32 = i32::MAX - 2;
 /// Sessions with smaller blocks share nothing: the messages about a block would cost as much.
 pub(super) const MIN_SHARED_BLOCK_BYTES: usize = 16 * 1024;
 /// A session requests up to this much from a member before it knows the other readers.
-const UNSHARED_BYTES: usize = 1024 * 1024;
+pub(super) const UNSHARED_BYTES: usize = 1024 * 1024;
 
 const MAX_GROUPS: NonZeroUsize = NonZeroUsize::new(256).expect("it is not 0");
 /// The blocks for which the interests of others are remembered.

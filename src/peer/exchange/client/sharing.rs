@@ -16,7 +16,7 @@ use std::{
 use super::{
     BitswapClient, SessionId, Want,
     peer::PeerState,
-    readers::{self, MIN_SHARED_BLOCK_BYTES},
+    readers::{self, MIN_SHARED_BLOCK_BYTES, UNSHARED_BYTES},
     scheduler::{PeerClass, Pick, Window},
     session::SessionState,
 };
@@ -260,18 +260,33 @@ impl BitswapClient {
         let is_measured = recent_bytes >= RATE_BLOCKS / 4.0 * block_bytes && recent_seconds > 0.0;
         let session_rate = is_measured.then(|| recent_bytes / recent_seconds);
 
-        let source_rates = session
-            .partners
-            .iter()
-            .filter(|partner| !readers.contains(&partner.peer))
-            .filter_map(|partner| self.peers.get(&partner.peer)?.estimated_rate());
-        let Some(rate) = source_rates.chain(session_rate).reduce(f64::max) else {
+        let rates = [self.source_rate(session, readers), session_rate];
+        let Some(rate) = rates.into_iter().flatten().reduce(f64::max) else {
             return FIRST_PATIENCE;
         };
 
         let blocks = PATIENCE_BLOCKS * (readers.len() + 1) as f64;
         let time = Duration::from_secs_f64(blocks * block_bytes / rate.max(1.0));
         (MIN_PATIENCE + time).min(MAX_PATIENCE)
+    }
+
+    /// The best rate at which the session gets blocks from a peer that is not a reader.
+    fn source_rate(&self, session: &SessionState, readers: &[PeerId]) -> Option<f64> {
+        session
+            .partners
+            .iter()
+            .filter(|partner| !readers.contains(&partner.peer))
+            .filter_map(|partner| self.peers.get(&partner.peer)?.estimated_rate())
+            .reduce(f64::max)
+    }
+
+    /// How long a reader may take to get a block from the source. Its blocks may be larger than
+    /// the session's latest, and it is served no faster than this node.
+    fn fetch_patience(&self, session: &SessionState) -> Duration {
+        let rate = self.source_rate(session, &session.sharing.readers);
+        let seconds = rate.map_or(0.0, |rate| UNSHARED_BYTES as f64 / rate.max(1.0));
+        let time = MIN_PATIENCE + Duration::from_secs_f64(seconds);
+        time.clamp(session.sharing.patience, MAX_PATIENCE)
     }
 
     /// Tells a new reader of the session's wants. Requests from before become claims.
@@ -460,17 +475,19 @@ impl BitswapClient {
         rank: u64,
         now: Instant,
     ) {
-        let (Some(session), Some(want)) = (self.sessions.get(&id), self.wants.get_mut(cid)) else {
+        let Some(session) = self.sessions.get(&id) else {
             return;
         };
-        let Some(peer) = self.peers.get_mut(&reader) else {
+        let patience = self.fetch_patience(session);
+        let (Some(want), Some(peer)) = (self.wants.get_mut(cid), self.peers.get_mut(&reader))
+        else {
             return;
         };
 
         want.shared.waiting.take_if(|(former, _)| *former != rank);
         let (_, since) = *want.shared.waiting.get_or_insert((rank, now));
         let last_progress = peer.as_reader.last_relay.map_or(since, |at| at.max(since));
-        if now >= last_progress + session.sharing.patience {
+        if now >= last_progress + patience {
             peer.as_reader.avoid(now);
         }
     }

@@ -54,6 +54,8 @@ struct Crowd {
     members: Vec<Member>,
     blocks: Vec<Cid>,
     block_bytes: usize,
+    /// The blocks that have an eighth of that size.
+    small: HashSet<Cid>,
     delay: Duration,
     start: Instant,
     elapsed: Duration,
@@ -107,6 +109,7 @@ impl Crowd {
             members,
             blocks,
             block_bytes,
+            small: HashSet::new(),
             delay: ms(1),
             start,
             elapsed: Duration::ZERO,
@@ -267,7 +270,8 @@ impl Crowd {
 
     fn receive(&mut self, from: usize, to: usize, message: Message) {
         let now = self.now();
-        let size = self.block_bytes as u32;
+        let size_of =
+            |cid: &Cid| self.block_bytes as u32 / if self.small.contains(cid) { 8 } else { 1 };
         let sender = self.members[from].id;
         let member = &mut self.members[to];
 
@@ -276,7 +280,10 @@ impl Crowd {
                 member.client.note_wantlist(sender, &entries, now);
                 let sized = entries.into_iter().map(|entry| SizedEntry {
                     entry,
-                    size: member.has.contains(&entry.cid).then_some(size),
+                    size: member
+                        .has
+                        .contains(&entry.cid)
+                        .then_some(size_of(&entry.cid)),
                 });
                 member.server.wants(sender, Version::V1_2, full, sized);
             }
@@ -285,6 +292,7 @@ impl Crowd {
                     member.client.presence(sender, &cid, have, now);
                 }
                 for (cid, _) in job.blocks {
+                    let size = size_of(&cid);
                     match member.client.inspect(sender, &cid, size as usize, now) {
                         Verdict::Wanted(cid) => {
                             member.has.insert(cid);
@@ -327,6 +335,20 @@ fn the_source_of_eight_readers_sends_little_more_than_one_copy() {
 fn readers_share_large_blocks_too() {
     let (copies, time) = Crowd::new(8, 1 << 20).run();
     assert!(copies < 2.0 && time < 2.5);
+}
+
+#[test]
+fn fast_readers_of_small_and_large_blocks_wait_for_a_slow_source() {
+    let mut crowd = Crowd::new(5, 256 << 10);
+    let runs = crowd.blocks.chunks(32).step_by(2);
+    crowd.small = runs.flatten().copied().collect();
+    crowd.members[SOURCE].uplink = UPLINK / 4.0;
+    for reader in &mut crowd.members[1..] {
+        reader.uplink = 10.0 * UPLINK;
+    }
+
+    let (copies, _) = crowd.run();
+    assert!(copies < 1.25);
 }
 
 #[test]
