@@ -49,7 +49,7 @@ Examples:
 pub struct BatchArgs {
     /// File with one task per line, up to 64 MiB; `-` reads standard input
     file: PathBuf,
-    /// Wait for the tasks to end; `--timeout` applies to each task
+    /// Wait for the tasks to end, for each up to `--timeout`; one that takes longer goes on
     #[arg(long)]
     wait: bool,
     /// Send the tasks to a master instead of publishing them
