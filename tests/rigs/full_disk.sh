@@ -301,6 +301,9 @@ for fault in fdatasync:error=EIO pwrite64:error=ENOSPC; do
   check "later ones are refused with what to do" fails "then restart" kit "$master" task submit noop --direct --timeout 10s
   no_leader() { [ "$(kit "$master" cluster status --format json | jq -r .leader)" = null ]; }
   check "it calls itself leader no more" no_leader
+  names_cause() { kit "$master" "$@" >"$SCRATCH/said" 2>&1; grep -q "then restart" "$SCRATCH/said"; }
+  check "its status names the cause" names_cause cluster status
+  check "and so does the doctor" names_cause doctor
   SIZE=$(sha256sum <"${REPO_OF[$master]}/raft/cluster/0000000001.wal")
   check "the log says why, once" test "$(grep -c 'failed to write the Raft log; it accepts no more writes' "$SCRATCH/$master.log.err")" = 1
   check "reading and adding continue" kit "$master" add "$SCRATCH/small"

@@ -7,7 +7,7 @@ use crate::cluster::link::{
     rpc::StatusResponse, unexpected,
 };
 use crate::cluster::model::{
-    alerts::{problems, problems_with_wiped},
+    alerts::{no_leader, problems, problems_with_wiped},
     resources::MemberResources,
     view::{ClusterStatus, MeStatus},
 };
@@ -129,9 +129,20 @@ impl Cluster {
     }
 
     /// The problems that a status shows. Without a leader they name the masters that have lost
-    /// their repos.
+    /// their repos, or why this master cannot know the leader.
     #[doc(hidden)]
     pub async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
+        if let Ok(link) = self.link()
+            && let Some(reason) = link
+                .master
+                .as_ref()
+                .and_then(|own| own.raft.status().stopped)
+        {
+            let mut alerts = problems(true, &status.members);
+            alerts.insert(0, no_leader(ClusterError::Raft { reason }.to_string()));
+            return alerts;
+        }
+
         let request = RpcRequest::Members(MembersRequest::Wiped);
         if status.leader.is_none()
             && let Ok(link) = self.link()

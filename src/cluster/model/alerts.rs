@@ -76,6 +76,10 @@ fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
     }
 }
 
+pub(crate) fn no_leader(message: String) -> Alert {
+    alert("no-leader", None, message)
+}
+
 /// Starting masters or a recovery helps only if too few voters answer.
 fn no_leader_advice(members: &[MemberStatus]) -> &'static str {
     let voters = || members.iter().filter(|member| member.voter);
@@ -97,7 +101,7 @@ fn no_leader_advice(members: &[MemberStatus]) -> &'static str {
 pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
     let mut alerts = Vec::new();
     if !has_leader {
-        alerts.push(alert("no-leader", None, no_leader_advice(members).into()));
+        alerts.push(no_leader(no_leader_advice(members).into()));
     }
 
     alerts.extend(members.iter().filter_map(unresponsive));

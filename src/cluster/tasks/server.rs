@@ -181,6 +181,11 @@ pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskReco
 /// Why a task is pending, which only the leader's task knows.
 pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
     let raft = server.raft.watch().borrow().clone();
+    if let Some(reason) = raft.stopped {
+        let stopped = ClusterError::Raft { reason };
+        return Ok(RpcResponse::Waits(Some(stopped.to_string())));
+    }
+
     if raft.is_leader {
         if let Ok(waits) = server
             .ask(|answer| LeaderMsg::PendingReason { task, answer })
