@@ -88,6 +88,10 @@ fn an_interrupted_job_keeps_its_completed_work() {
     world.files("in", 5);
     world.write("in/last", "wait here\n");
     let master = world.master();
+    // Results are cached only once the new cluster has tables.
+    master.status_when("the cluster has tables", |status| {
+        status["feature_level"].as_u64() >= Some(5)
+    });
     let run = [
         "job",
         "run",
