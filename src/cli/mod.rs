@@ -41,6 +41,12 @@ use self::{
 #[allow(deprecated)]
 pub use compat::Command;
 
+/// The table of commands, for tests that cover all of them.
+#[doc(hidden)]
+pub fn commands() -> clap::Command {
+    <args::Cli as clap::CommandFactory>::command()
+}
+
 // A command has its module, its variant and its line of `run` in the folder of its subject.
 #[derive(Subcommand, Debug)]
 enum Subject {
@@ -137,7 +143,6 @@ fn start_log(command: &Subject, context: &Context) {
         return;
     }
 
-    // fuser warns of every optional call that a file system lacks.
     let filter = if context.common.verbose {
         "warn,ipfs_kit=debug"
     } else {

@@ -1,27 +1,18 @@
 //! Finds the content that an assistant names: by a path, a URI, or a version of a dataset or model.
 
 use percent_encoding::percent_decode_str;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::ToolError;
 use crate::{
-    base::{HasKind, Kind},
     http::{Client, model::NodeStatReply},
-    registry::{Collection, Reference},
+    registry::split_reference,
 };
 
 /// The file or folder at a location.
 pub(super) struct Found {
     pub stat: NodeStatReply,
     /// The registry's warnings, for example that an alias may have moved.
-    warnings: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Version {
-    cid: String,
-    #[serde(default)]
     warnings: Vec<String>,
 }
 
@@ -54,60 +45,17 @@ pub(super) fn normalize(text: &str) -> String {
 /// Resolves a path, a URI or a registry reference.
 pub(super) async fn find(client: &Client, location: &str) -> Result<Found, ToolError> {
     let location = normalize(location);
-    let Some((kind, reference)) = location
-        .split_once(':')
-        .filter(|(kind, _)| Collection::NAMES.contains(kind))
-    else {
+    let Some((kind, reference)) = split_reference(&location) else {
         return Ok(Found {
             stat: client.stat(&location).await?,
             warnings: Vec::new(),
         });
     };
 
-    let (version, path) = version_and_path(client, kind, reference).await?;
-    let stat = client.stat(&format!("{}{path}", version.cid)).await?;
+    let location = client.locate_version(kind, reference).await?;
+    let stat = client.stat(&location.address()).await?;
     Ok(Found {
         stat,
-        warnings: version.warnings,
+        warnings: location.version.warnings,
     })
-}
-
-/// Splits `NAME[@VERSION][/PATH]`. A name may have slashes too, so the longest one that exists is
-/// meant.
-async fn version_and_path<'a>(
-    client: &Client,
-    kind: &str,
-    text: &'a str,
-) -> Result<(Version, &'a str), ToolError> {
-    let ends = text
-        .match_indices('/')
-        .map(|(end, _)| end)
-        .chain([text.len()]);
-    let ends: Vec<usize> = ends
-        .take_while(|end| text[..*end].parse::<Reference>().is_ok())
-        .collect();
-
-    let mut missing = None;
-    for end in ends.into_iter().rev() {
-        let (reference, path) = text.split_at(end);
-        match client
-            .get_json::<Version>(
-                "/api/v2/registry/version",
-                &[("kind", kind), ("arg", reference)],
-            )
-            .await
-        {
-            Ok(version) => return Ok((version, path)),
-            Err(error) if error.kind() == Kind::NotFound => missing = missing.or(Some(error)),
-            Err(error) => return Err(error.into()),
-        }
-    }
-
-    let malformed = || {
-        ToolError::Refused(format!(
-            "invalid reference: expected {kind}:NAME, {kind}:NAME@VERSION or \
-             {kind}:NAME@VERSION/PATH"
-        ))
-    };
-    Err(missing.map_or_else(malformed, ToolError::Node))
 }

@@ -397,7 +397,7 @@ fn dataset_continues(member: &Daemon, log: &Value) {
     let path = folder.path().to_str().unwrap();
     member.ok(&["dataset", "pull", "weather@checked", "-o", path]);
 
-    let pushed = member.json(&["dataset", "push", "weather", path]);
+    let pushed = member.json(&["dataset", "push", "weather", path, "--force"]);
     assert!(
         includes(
             &pushed,

@@ -457,9 +457,7 @@ fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
     let printed = printed.as_str().unwrap();
     master.json(&["cluster", "pin", "status", printed]);
 
-    // Without the flag it is another pin, which a repeated removal must not take for this one.
-    master.fails(&["cluster", "pin", "rm", printed]);
-    master.json(&["cluster", "pin", "rm", "--cid-base", "base32", printed]);
+    master.json(&["cluster", "pin", "rm", printed]);
     assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([]));
 
     let file = format!("{root}/file");

@@ -49,7 +49,7 @@ const pause = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS))
 const hasKind = (error: unknown, ...kinds: IPFSError['kind'][]) =>
   error instanceof IPFSError && kinds.includes(error.kind)
 
-/** A client of one node. A `path` is a CID, or begins with one, `/ipfs/` or `/ipns/`. */
+/** A client of one node. A `path` is a CID, or begins with one, `/ipfs/`, `/ipns/`, `dataset:` or `model:`. */
 export class IPFSClient {
   /** Calls any route. */
   readonly api: Api

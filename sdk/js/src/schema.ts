@@ -2239,6 +2239,12 @@ export interface components {
        */
       warnings: string[]
     }
+    /** A file or folder of a version. */
+    RegistryLocation: {
+      /** The path below the version's files: empty, or beginning with a slash */
+      path: string
+      version: components['schemas']['RegistryVersion']
+    }
     RegistryLog: {
       /** The changes of aliases, the newest first */
       moves: components['schemas']['RegistryMove'][]
@@ -2311,10 +2317,20 @@ export interface components {
       aliases: string[]
       /** Peer ID of the node that pushed it */
       author: string
+      /**
+       * The chunker that the name remembers for its pushes; null for the node's default
+       * @default null
+       */
+      chunker: string | null
       /** CID of the version's files */
       cid: string
       /** Time of the push, in milliseconds since 1970 */
       created_ms: number
+      /**
+       * Whether the manifest lists files that are executable
+       * @default false
+       */
+      has_executables: boolean
       /** CID of the version's manifest, which is pinned; `NAME@ID` always means this version */
       id: string
       /** Description of the changes */
@@ -7364,6 +7380,16 @@ export interface components {
         }
         json: components['schemas']['RegistryDiff']
       }
+      /** Split a path into its version and the rest */
+      'GET /api/v2/registry/locate': {
+        request: {
+          query: {
+            /** `dataset:NAME[@VERSION][/PATH]`, or the same with `model:` */
+            arg: string
+          }
+        }
+        json: components['schemas']['RegistryLocation']
+      }
       /** List the versions and aliases of a name */
       'GET /api/v2/registry/log': {
         request: {
@@ -7400,6 +7426,20 @@ export interface components {
                * @default []
                */
               aliases?: string[]
+              /**
+               * The id of the version that the files were changed from. The push is refused if it would undo
+               *     a later version
+               */
+              based_on?: string | null
+              /** The chunker that the name remembers from now on */
+              chunker?: string | null
+              /** The percent-encoded paths of executable files. A folder stands for all files below it */
+              executables?: string[]
+              /**
+               * With `based_on`, up to 1,000 percent-encoded paths that exist but were left out, such as
+               *     hidden ones. The push is refused if the latest version has one of them
+               */
+              left_out?: string[]
               /** Description of the changes */
               message?: string | null
               /**

@@ -83,3 +83,69 @@ def test_the_training_example():
     log = subprocess.check_output([EXAMPLES / "training/run.sh"], text=True, timeout=180)
     assert "dataset:points@1" in log and "samples=3000" in log and "(candidate)" in log
     assert float(re.search(r"accuracy=(\S+)", log)[1]) > 0.9
+
+
+def test_a_folder_follows_its_dataset_as_on_the_command_line(client, master, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", master.env["XDG_CACHE_HOME"])
+    ours, theirs = tmp_path / "ours", tmp_path / "theirs"
+    (ours / "bin").mkdir(parents=True)
+    (ours / "bin/rün 100%").write_text("1")
+    (ours / "bin/rün 100%").chmod(0o755)
+    (ours / "bin/gone").write_text("1")
+    first = client.datasets.push("shared", ours, chunker="buzhash")
+    assert json.loads(master.cli("dataset", "push", "shared", ours, "--format", "json"))["id"] == first["id"]
+
+    client.datasets.pull("shared", theirs)
+    assert [(theirs / name).stat().st_mode & 0o100 for name in ("bin/rün 100%", "bin/gone")] == [0o100, 0]
+    (theirs / "bin/gone").unlink()
+    (theirs / "rows").write_bytes(random.Random(1).randbytes(1 << 20))
+    second = client.datasets.push("shared", theirs)
+    assert second["cid"] == master.cli("add", "-rQn", "--chunker", "buzhash", theirs)
+
+    (ours / "mine").write_text("1")
+    with pytest.raises(errors.ConflictError, match="would undo"):
+        client.datasets.push("shared", ours)
+    master.cli("dataset", "pull", "shared", "--update", "-o", ours)
+    assert client.datasets.push("shared", ours)["version"] == 3
+
+    # The command line has never seen this folder.
+    master.cli("dataset", "pull", "shared@1", "--update", "-o", theirs)
+    assert set(tree(theirs)) == {"bin/rün 100%", "bin/gone"}
+    assert client.datasets.push("shared", theirs, force=True)["cid"] == first["cid"]
+
+    part = client.datasets.pull("shared@3/bin", tmp_path / "part")
+    assert (part / "rün 100%").stat().st_mode & 0o100
+    with pytest.raises(errors.ConflictError, match="has only /bin"):
+        client.datasets.push("shared", part)
+
+    with pytest.raises(errors.ConflictError, match="would undo"):
+        client.datasets.push("shared", client.datasets.pull("shared@2"))
+    with pytest.raises(errors.ConflictError, match="hidden or ignored: bin/gone"):
+        client.datasets.push("shared", theirs, ignore="gone")
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        "*.tmp\n!keep.tmp",
+        "/build/",
+        "build/",
+        "src/*",
+        "**/deep/*.py",
+        "src/**",
+        "src/**/b.py",
+        "?.[tp]??\n# a.py",
+        "*.{py,tmp}",
+        "*\n!*/\n!a*",
+    ],
+)
+def test_ignore_rules_match_those_of_the_command_line(client, master, tmp_path, rules):
+    for name in ["a.py", "x.tmp", "build/o", "src/keep.tmp", "src/build", "src/b.py", "src/deep/b.py"]:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(name)
+    everything = client.datasets.push("ignoring", tmp_path)["cid"]
+
+    pushed = client.datasets.push("ignoring", tmp_path, ignore=rules.split("\n"), force=True)["cid"]
+    assert pushed != everything
+    options = [f"--ignore={rule}" for rule in rules.split("\n")]
+    assert json.loads(master.cli("dataset", "push", "ignoring", tmp_path, *options, "--format", "json"))["cid"] == pushed

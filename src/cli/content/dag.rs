@@ -24,6 +24,7 @@ use crate::{
         model::dag::{DagStatReply, ImportEvent, ImportRoot, ImportStats, StatSummary},
     },
     names::ContentPath,
+    registry::is_reference,
 };
 
 /// Reads, stores and measures DAGs; exports and imports them as archives.
@@ -302,7 +303,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     // Without `--cid-base`, the CID is printed in the multibase of the argument.
     let cid = match &context.common.cid_base {
         Some(_) => context.cids(&[resolved.cid.cid])?.remove(0),
-        None if ContentPath::is_named(&path) => resolved.cid.cid.clone(),
+        None if ContentPath::is_named(&path) || is_reference(&path) => resolved.cid.cid.clone(),
         None => CidText::like(DagPath::root_text(&path)).of(&cid::parse(&resolved.cid.cid)?),
     };
     let output = ResolveOutput {

@@ -176,7 +176,6 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
     let mut outputs = HashSet::new();
     let mut items = Vec::new();
     for path in paths {
-        ContentPath::parse(&path)?;
         let name = ContentPath::file_name(&path);
         let out = match (folder, &args.output) {
             (Some(folder), _) => folder.join(name),

@@ -6,6 +6,7 @@ use clap::{ArgAction, Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::resolve::check_path;
 use super::{dag::warn_of_jose_roots, list_pins, pin_remote, unpin};
 use crate::{
     base::text_file,
@@ -16,7 +17,6 @@ use crate::{
         several::Parallel,
     },
     http::model::PinVerifyLine,
-    names::ContentPath,
 };
 
 /// Adds, lists, updates and checks pins, which protect content from garbage collection. `pin CID`
@@ -258,7 +258,7 @@ impl PinOutput {
 /// Checks that every argument is a valid content path.
 pub fn check_paths(paths: &[String]) -> Result<(), Failure> {
     for path in paths {
-        ContentPath::parse(path)?;
+        check_path(path)?;
     }
     Ok(())
 }
@@ -298,8 +298,8 @@ pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
 }
 
 async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<(), Failure> {
-    ContentPath::parse(from)?;
-    ContentPath::parse(to)?;
+    check_path(from)?;
+    check_path(to)?;
 
     let node = reach::node(context, Need::Repo).await?;
     // The reply arrives only when everything is fetched.

@@ -1,31 +1,29 @@
 //! `dataset` and `model`: the same commands for two collections of named versions.
 
-use std::{fmt::Display, path::PathBuf};
+use std::fmt::Display;
 
 use clap::{Args, Subcommand};
 
 use super::{
-    pull::{self, PullArgs},
+    pull::{
+        self, PullArgs,
+        status::{self, StatusArgs},
+    },
+    push::{self, PushArgs},
     restore::{self, RestoreArgs},
 };
 use crate::{
     base::time,
     cli::{
         Context, Failure, Need, json_help,
-        output::{
-            bytes,
-            printable::printable,
-            progress::{Progress, ProgressArg},
-        },
-        reach, upload,
+        output::{bytes, printable::printable},
+        reach,
     },
     http::{
         Client,
-        client::{incremental::Uploaded, push::PushFiles},
         rest::registry::{RegistryRemoval, RegistryRemoved, RegistryTag},
     },
-    names::ContentPath,
-    registry::{Collection, Diff, Draft, List, Log, ValueChange, Version, check_alias, check_name},
+    registry::{Collection, Diff, List, Log, ValueChange, Version, check_alias},
 };
 
 #[derive(Args, Debug)]
@@ -47,6 +45,8 @@ enum Command {
     Push(Box<PushArgs>),
     /// Write the files of a version to disk
     Pull(PullArgs),
+    /// Show how a folder differs from the version of its last pull or push
+    Status(StatusArgs),
     /// List the latest version of each name
     #[command(alias = "list", after_help = json_help::<List>("Examples:
   ipfs-kit dataset ls
@@ -107,63 +107,6 @@ Examples:
     Restore(RestoreArgs),
 }
 
-#[derive(Args, Debug)]
-#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are \
-neither read nor stored again.
-
-Examples:
-  ipfs-kit dataset push pets photos -m 'with the summer pictures'
-  ipfs-kit model push classifier project --from dataset:pets --metric accuracy=0.93"))]
-struct PushArgs {
-    /// A name such as iris or acme/resnet-50
-    #[arg(value_parser = check_name)]
-    name: String,
-    /// A folder, a file, or a CID
-    path: PathBuf,
-    /// A description of the changes
-    #[arg(short, long)]
-    message: Option<String>,
-    /// A metric, such as accuracy=0.93; may be repeated
-    #[arg(long, value_name = "NAME=NUMBER", value_parser = metric)]
-    metric: Vec<(String, f64)>,
-    /// A parameter used to produce the version; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    param: Vec<(String, String)>,
-    /// A source of the version: dataset:NAME, model:NAME@3 or a CID; may be repeated
-    #[arg(long, value_name = "SOURCE")]
-    from: Vec<String>,
-    /// An alias to point to the new version; may be repeated
-    #[arg(long, value_parser = check_alias)]
-    alias: Vec<String>,
-    /// Include files whose names begin with a dot; Zarr metadata is always included
-    #[arg(short = 'H', long)]
-    hidden: bool,
-    /// Read all files, even those that seem unchanged since the last push
-    #[arg(long)]
-    rehash: bool,
-    /// Return before the cluster has copies of the files
-    #[arg(long)]
-    no_wait: bool,
-    #[command(flatten)]
-    progress: ProgressArg,
-}
-
-fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text
-        .split_once('=')
-        .filter(|(name, _)| !name.is_empty())
-        .ok_or("expected NAME=VALUE")?;
-    Ok((name.into(), value.into()))
-}
-
-fn metric(text: &str) -> Result<(String, f64), &'static str> {
-    let (name, value) = pair(text)?;
-    match value.parse::<f64>() {
-        Ok(number) if number.is_finite() => Ok((name, number)),
-        _ => Err("expected a number such as 0.93"),
-    }
-}
-
 pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let result = Box::pin(call(kind, args.command, node.client(), context)).await;
@@ -179,11 +122,11 @@ async fn call(
 ) -> Result<(), Failure> {
     match command {
         Command::Push(args) => {
-            let version = push(kind, *args, client, context).await?;
-            warn(context, &version.warnings);
+            let version = Box::pin(push::run(kind, *args, client, context)).await?;
             context.show(&version, || line(&version))
         }
-        Command::Pull(args) => pull::run(kind, args, client, context).await,
+        Command::Pull(args) => Box::pin(pull::run(kind, args, client, context)).await,
+        Command::Status(args) => Box::pin(status::run(kind, args, client, context)).await,
         Command::Ls => {
             let list: List = client
                 .get_json("/api/v1/registry", &[("kind", kind.name())])
@@ -260,69 +203,6 @@ pub(super) fn warn(context: &Context, warnings: &[String]) {
     for warning in warnings {
         context.note(&format!("warning: {}", printable(warning)));
     }
-}
-
-async fn upload_files(
-    kind: Collection,
-    args: &PushArgs,
-    client: &Client,
-    context: &Context,
-) -> Result<Uploaded, Failure> {
-    let is_stdin = args.path.as_os_str() == "-";
-    let survey = if is_stdin {
-        None
-    } else {
-        Some(upload::survey(&args.path, args.hidden).await?)
-    };
-
-    let progress = Progress::new(context, args.progress, "added", 1);
-    if let Some(survey) = &survey {
-        progress.expect(survey.scan.bytes());
-    }
-
-    let files = PushFiles {
-        path: args.path.clone(),
-        survey,
-        with_hidden: args.hidden,
-        rehash: args.rehash,
-        cache_folder: None,
-        is_local: reach::named_api(context).is_none(),
-    };
-    let uploading = client.upload_version(kind, &args.name, files, progress.of(0));
-    Ok(uploading.await?)
-}
-
-async fn push(
-    kind: Collection,
-    args: PushArgs,
-    client: &Client,
-    context: &Context,
-) -> Result<Version, Failure> {
-    let client = client
-        .clone()
-        .with_timeout(context.timeout_or(None))
-        .without_cid_base();
-
-    let stored = args
-        .path
-        .to_str()
-        .filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok());
-    let content = match stored {
-        Some(stored) => Uploaded::already_stored(stored.to_owned()),
-        None => upload_files(kind, &args, &client, context).await?,
-    };
-
-    let draft = Draft {
-        name: args.name,
-        message: args.message,
-        metrics: args.metric.into_iter().collect(),
-        params: args.param.into_iter().collect(),
-        sources: args.from,
-        aliases: args.alias.into_iter().collect(),
-    };
-
-    let committing = client.commit_version(kind, content, draft, args.no_wait);
-    Ok(committing.await?)
 }
 
 fn line(found: &Version) -> String {

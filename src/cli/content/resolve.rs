@@ -8,6 +8,8 @@ use super::pin::path_or_stdin;
 use crate::{
     cli::{Context, Failure, Need, json_help, reach, tasks::task::with_waiting_line},
     http::{Client, client::ClientError},
+    names::ContentPath,
+    registry::is_reference,
 };
 
 /// Resolves a path to a CID.
@@ -30,13 +32,21 @@ struct ResolveOutput {
     path: String,
 }
 
+/// Checks the form of a content path. Only the node can check one that begins with a version.
+pub fn check_path(text: &str) -> Result<(), Failure> {
+    if !is_reference(text) {
+        ContentPath::parse(text)?;
+    }
+    Ok(())
+}
+
 /// The CID of an argument `CID[/PATH]`, for routes that take no paths.
 pub async fn cid_of(
     client: &Client,
     context: &Context,
     argument: String,
 ) -> Result<String, ClientError> {
-    if !argument.contains('/') {
+    if !argument.contains('/') && !is_reference(&argument) {
         return Ok(argument);
     }
 

@@ -50,6 +50,7 @@ Examples:
   ipfs-kit tier status CID"))]
     Status {
         /// Count only the blocks of this content
+        #[arg(value_name = "CID")]
         cid: Option<String>,
     },
     /// Check the buckets for missing or damaged packs, and list the affected pins

@@ -80,6 +80,8 @@ struct State {
     bytes: Vec<u64>,
     total_bytes: Option<u64>,
     blocks: Option<u64>,
+    /// The complete copies and their target, once the command waits for them.
+    copies: Option<(usize, u32)>,
 }
 
 /// The progress of one command; its line is removed when it is dropped.
@@ -114,6 +116,7 @@ impl Progress {
                 bytes: vec![0; total.max(1)],
                 total_bytes: None,
                 blocks: None,
+                copies: None,
             })
         });
         Progress { state }
@@ -153,6 +156,17 @@ impl Progress {
         self.update(|state| {
             state.blocks = Some(blocks);
             state.bytes[0] = done;
+        });
+    }
+
+    /// Reports the copies of uploaded content that the cluster has made so far.
+    pub fn copies(&self, complete: usize, target: u32) {
+        self.update(|state| {
+            state.copies = Some((complete, target));
+            if let Display::Bar(bar) = &state.display {
+                bar.set_style(style("{msg} ({elapsed})"));
+                bar.set_message(copies_line(complete, target));
+            }
         });
     }
 
@@ -278,7 +292,7 @@ impl State {
     fn event(&self, now: Instant, done: u64) -> Value {
         let elapsed = now.saturating_duration_since(self.started).as_secs_f64();
         let succeeded = self.completed - self.failed;
-        json!({
+        let mut event = json!({
             "what": self.json_verb,
             "total": self.total,
             "completed": self.completed,
@@ -289,10 +303,20 @@ impl State {
             "blocks": self.blocks,
             "elapsed": rounded(elapsed),
             "eta": self.eta(elapsed, done).map(rounded),
-        })
+        });
+
+        if let Some((complete, target)) = self.copies {
+            event["copies"] = complete.into();
+            event["target_copies"] = target.into();
+        }
+        event
     }
 
     fn line(&self, now: Instant, done: u64) -> String {
+        if let Some((complete, target)) = self.copies {
+            return copies_line(complete, target);
+        }
+
         let elapsed = now.saturating_duration_since(self.started).as_secs_f64();
         let rate = bytes((done as f64 / elapsed.max(0.001)) as u64);
         let of = self
@@ -305,6 +329,10 @@ impl State {
             .unwrap_or_default();
         format!("{} {}{of}, {rate}/s{left}", self.verb, bytes(done))
     }
+}
+
+fn copies_line(complete: usize, target: u32) -> String {
+    format!("waiting for copies: {complete} of {target} are complete")
 }
 
 fn rounded(seconds: f64) -> f64 {
@@ -340,6 +368,7 @@ mod tests {
             bytes: vec![0; total],
             total_bytes: None,
             blocks: None,
+            copies: None,
         }
     }
 

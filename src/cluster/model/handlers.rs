@@ -35,6 +35,9 @@ pub const EACH_SEPARATE: &str = "ipfs-kit.each.2";
 /// The parameter with the input entries that all tasks of a stage share, separated by `/`. A worker
 /// may cache them.
 pub const SHARED: &str = "ipfs-kit.shared";
+/// The parameter with the chunker for a task's output. Workers up to 0.2.0 use their default.
+#[doc(hidden)]
+pub const CHUNKER: &str = "ipfs-kit.chunker";
 /// Part of the error of a task whose handler version is not installed. Released members match this
 /// text.
 pub const OTHER_VERSION: &str = "the handler has changed since the task was submitted";

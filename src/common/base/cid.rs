@@ -366,7 +366,7 @@ pub fn decode_text(text: &str) -> Result<Cid, String> {
     } else if text.starts_with("Qm") {
         return Err("a CID that starts with Qm has 46 characters".into());
     } else if text.starts_with("dataset:") || text.starts_with("model:") {
-        return Err("`ipfs-kit dataset log NAME` or `model log NAME` shows a version's CID".into());
+        return Err("`ipfs-kit resolve` shows the CID of a dataset or a model".into());
     } else {
         id_text::decode_multibase(text, Cid::MAX_TEXT_BYTES)?.1
     };

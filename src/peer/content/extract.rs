@@ -70,6 +70,8 @@ pub async fn extract_tar(
     extract_tar_observed(pieces, out, name, None).await
 }
 
+/// As [`extract_tar`]. With an `observer`, `out` is the caller's own empty folder: files are written
+/// under their final names, and all that was written stays after a failure.
 pub async fn extract_tar_observed(
     pieces: impl Stream<Item = std::io::Result<Bytes>> + Send,
     out: &Path,
@@ -479,13 +481,13 @@ impl TreeWriter {
         let name = path.last().map(Vec::as_slice).unwrap_or_default();
         let attributes = std::mem::take(&mut self.attributes);
 
-        // A new output folder is renamed as a whole, so its files need no temporary names.
-        let temp = match self.new_root {
-            Some(_) => None,
-            None => {
-                self.check_replaceable(&dir, &path)?;
-                Some(temporary_name())
-            }
+        // A new or observed output folder is renamed as a whole, so its files need no temporary
+        // names.
+        let temp = if self.new_root.is_some() || self.observer.is_some() {
+            None
+        } else {
+            self.check_replaceable(&dir, &path)?;
+            Some(temporary_name())
         };
 
         let flags =

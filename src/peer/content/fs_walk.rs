@@ -232,7 +232,9 @@ impl Level {
             let entry = entry.map_err(|e| ContentError::io(&self.path, e))?;
             let name = entry.file_name();
             let hidden = name.as_bytes().starts_with(b".") && !options.hidden;
-            let is_left_out = hidden || options.rules.leaves_out(name.as_bytes());
+            let is_left_out = hidden
+                || options.rules.leaves_out(name.as_bytes())
+                || is_left_out_by_path(options, &self.name, &entry);
 
             match notes {
                 Some(notes) if is_left_out => notes.left_out.push(entry.path()),
@@ -249,6 +251,22 @@ impl Level {
         self.names.sort_unstable_by(|a, b| b.cmp(a));
         Ok(())
     }
+}
+
+/// Whether the rules for paths ignore an entry of the folder with this name.
+fn is_left_out_by_path(options: &WalkOptions, folder: &[u8], entry: &fs::DirEntry) -> bool {
+    if !options.rules.has_paths() {
+        return false;
+    }
+
+    // The rules do not know the root's own name.
+    let name = entry.file_name();
+    let below_root = folder.split(|byte| *byte == b'/').skip(1);
+    let path = Vec::from_iter(below_root.chain([name.as_bytes()])).join(&b'/');
+    let is_folder = entry.file_type().is_ok_and(|kind| {
+        kind.is_dir() || (kind.is_symlink() && options.dereference && entry.path().is_dir())
+    });
+    options.rules.leaves_out_path(&path, is_folder)
 }
 
 /// Mode and modification time as UnixFS attributes.

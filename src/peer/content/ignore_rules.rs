@@ -1,8 +1,11 @@
 //! Ignore rules in gitignore syntax, applied as Kubo does: to the name of each file and folder, not
 //! to its path. CIDs depend on the ignored names, so the rules match exactly what Kubo's match.
+//!
+//! Pushes and programs add rules that are applied to paths, as Git does.
 
-use std::sync::Arc;
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt, sync::Arc};
 
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use regex::{Regex, RegexBuilder};
 
 /// Maximum compiled size of a rule; a larger rule counts as invalid.
@@ -12,6 +15,7 @@ const MAX_RULE_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, Default)]
 pub struct IgnoreRules {
     rules: Arc<Vec<Rule>>,
+    of_paths: Option<Arc<Gitignore>>,
 }
 
 #[derive(Debug)]
@@ -47,9 +51,40 @@ impl IgnoreRules {
         (
             IgnoreRules {
                 rules: Arc::new(rules),
+                of_paths: None,
             },
             invalid,
         )
+    }
+
+    /// The same rules, and further ones for paths below the root. The error names an invalid line.
+    #[doc(hidden)]
+    pub fn with_paths<'a>(self, lines: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+        let mut builder = GitignoreBuilder::new(".");
+        for line in lines {
+            builder
+                .add_line(None, line)
+                .map_err(|error| error.to_string())?;
+        }
+
+        let rules = builder.build().map_err(|error| error.to_string())?;
+        Ok(IgnoreRules {
+            of_paths: (!rules.is_empty()).then(|| Arc::new(rules)),
+            ..self
+        })
+    }
+
+    pub(super) fn has_paths(&self) -> bool {
+        self.of_paths.is_some()
+    }
+
+    /// Whether the rules for paths ignore a file or folder whose parents they do not ignore.
+    #[doc(hidden)]
+    pub fn leaves_out_path(&self, path: &[u8], is_folder: bool) -> bool {
+        let path = OsStr::from_bytes(path);
+        self.of_paths
+            .as_ref()
+            .is_some_and(|rules| rules.matched(path, is_folder).is_ignore())
     }
 
     /// Whether a file or folder of this name is ignored.

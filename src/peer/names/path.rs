@@ -117,7 +117,12 @@ impl ContentPath {
 
     /// The last part of a path as it was typed: the name for a copy of its content.
     pub fn file_name(text: &str) -> &str {
+        let of_version = || {
+            text.strip_prefix("dataset:")
+                .or(text.strip_prefix("model:"))
+        };
         let mut parts = strip_ipns_prefix(text)
+            .or_else(of_version)
             .unwrap_or_else(|| DagPath::bare(text))
             .rsplit('/');
         parts.find(|part| !part.is_empty()).unwrap_or_default()

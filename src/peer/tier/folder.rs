@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path};
+use futures::TryStreamExt;
+use object_store::{
+    Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path,
+};
 
 use super::{
     Result, TierOptions, TierSpec,
@@ -31,6 +34,19 @@ pub struct BucketAddress {
     pub url: String,
     pub endpoint: Option<String>,
     pub region: Option<String>,
+}
+
+/// An object as a listing has found it.
+pub struct ListedObject {
+    /// The path below the folder.
+    pub path: String,
+    meta: ObjectMeta,
+}
+
+impl ListedObject {
+    pub fn size(&self) -> u64 {
+        self.meta.size
+    }
 }
 
 pub struct BucketFolder {
@@ -90,6 +106,75 @@ impl BucketFolder {
             .chain(folders)
             .filter_map(|(path, bytes)| Some((path.filename()?.to_owned(), bytes)))
             .collect())
+    }
+
+    /// All objects at any depth, of which there may be `limit`. The empty objects by which some
+    /// programs mark folders are left out.
+    pub async fn objects_below(&self, limit: usize) -> Result<Vec<ListedObject>> {
+        let mut objects = Vec::new();
+        let mut listing = self.store.list(Some(&self.prefix));
+        while let Some(meta) = listing
+            .try_next()
+            .await
+            .map_err(|error| self.explain(&error))?
+        {
+            let names = meta
+                .location
+                .prefix_match(&self.prefix)
+                .into_iter()
+                .flatten();
+            let path = Vec::from_iter(names.map(|name| name.as_ref().to_owned())).join("/");
+            if path.is_empty() || (meta.size == 0 && self.is_folder_mark(&meta).await?) {
+                continue;
+            }
+
+            if objects.len() == limit {
+                let message = format!("{} has more than {limit} objects", self.url);
+                return Err(StoreError::tier(Kind::Invalid, message));
+            }
+            objects.push(ListedObject { path, meta });
+        }
+        Ok(objects)
+    }
+
+    /// The key of a mark ends with a slash, which the listing has dropped.
+    async fn is_folder_mark(&self, meta: &ObjectMeta) -> Result<bool> {
+        match self.store.head(&meta.location).await {
+            Ok(_) => Ok(false),
+            Err(Error::NotFound { .. }) => Ok(true),
+            Err(error) => Err(self.explain(&error)),
+        }
+    }
+
+    /// Reads a range of an object. Fails if it was replaced or deleted since its listing.
+    pub async fn read_listed(&self, object: &ListedObject, range: Range<u64>) -> Result<Bytes> {
+        let changed = || {
+            let message = format!(
+                "{}/{} has changed while it was read; try again",
+                self.url, object.path
+            );
+            StoreError::tier(Kind::Conflict, message)
+        };
+        let tag = |meta: &ObjectMeta| {
+            meta.e_tag
+                .as_ref()
+                .map(|tag| tag.trim_matches('"').to_owned())
+        };
+
+        let options = GetOptions::new()
+            .with_range(Some(range))
+            .with_if_match(object.meta.e_tag.clone());
+        let found = match self.store.get_opts(&object.meta.location, options).await {
+            Err(Error::Precondition { .. }) => return Err(changed()),
+            Err(error) if is_absent(&error) => return Err(changed()),
+            found => found.map_err(|error| self.explain(&error))?,
+        };
+
+        // Some servers ignore the condition.
+        if found.meta.size != object.size() || tag(&found.meta) != tag(&object.meta) {
+            return Err(changed());
+        }
+        found.bytes().await.map_err(|error| self.explain(&error))
     }
 
     /// Reads an object, or the part of `range` that it has; `None` if there is no such object.

@@ -43,7 +43,7 @@ use tokio::sync::watch;
 
 pub use self::alerts::{ALERTS, TierAlert};
 pub use self::check::{Checked, DamagedPack, Depth};
-pub use self::folder::{BucketAddress, BucketFolder};
+pub use self::folder::{BucketAddress, BucketFolder, ListedObject};
 pub use self::options::{TierOptions, TierSpec, check_endpoint};
 pub use self::recovery::Adopted;
 use self::{

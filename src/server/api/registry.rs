@@ -7,12 +7,12 @@ use std::{
 
 use super::{parse_cid, refused};
 use crate::{
-    base::{Cid, Kind},
+    base::{Cid, Kind, spawn_blocking},
     http::{
         Client, ClientError,
         client::{
-            incremental::Uploaded,
-            push::PushFiles,
+            origin::{Base, Origin},
+            push::{Pending, PushFiles},
             survey::{Survey, is_missing_or_empty},
         },
         rest::registry::{RegistryRemoval, RegistryRemoved, RegistryTag},
@@ -70,6 +70,8 @@ pub struct PushOptions {
     aliases: BTreeSet<String>,
     hidden: bool,
     rehash: bool,
+    force: bool,
+    chunker: Option<String>,
     cache_folder: Option<PathBuf>,
 }
 
@@ -116,11 +118,23 @@ impl PushOptions {
         self
     }
 
-    /// Sets the folder in whose subfolder `ipfs_kit/files` the CIDs of pushed files are cached. The
-    /// default is `$XDG_CACHE_HOME` or `~/.cache`, as for the command.
+    /// Pushes a folder even if that undoes versions which it has not pulled.
+    pub fn force(mut self, force: bool) -> Self {
+        self.force = force;
+        self
+    }
+
+    /// Sets the chunker, such as `buzhash`, which the name remembers for its later pushes.
+    pub fn chunker(mut self, chunker: impl Into<String>) -> Self {
+        self.chunker = Some(chunker.into());
+        self
+    }
+
+    /// Sets the folder in whose subfolder `ipfs_kit` the CIDs of pushed files and the versions of
+    /// folders are kept. The default is `$XDG_CACHE_HOME` or `~/.cache`, as for the command.
     pub fn cache_folder(mut self, folder: impl Into<PathBuf>) -> Self {
         // The cache deletes old files, so it must not share a folder with the caller's.
-        self.cache_folder = Some(folder.into().join("ipfs_kit/files"));
+        self.cache_folder = Some(folder.into().join("ipfs_kit"));
         self
     }
 
@@ -143,6 +157,8 @@ impl PushOptions {
             params: self.params,
             sources: self.sources,
             aliases: self.aliases,
+            chunker: self.chunker,
+            ..Draft::default()
         })
     }
 }
@@ -151,8 +167,9 @@ impl Registry {
     /// Stores a local folder or file as the next version of `name`, and waits for the cluster's
     /// copies. A push that equals the latest version returns that version.
     ///
-    /// Symbolic links are followed. Unchanged files are not read again. Check
-    /// [`Version::warnings`].
+    /// Symbolic links are followed, and a folder's `.ipfsignore` applies. Unchanged files are not
+    /// read again. A folder whose last pull or push is not the latest version is refused, unless
+    /// you set [`PushOptions::force`]. Check [`Version::warnings`].
     pub async fn push(
         &self,
         name: &str,
@@ -166,7 +183,12 @@ impl Registry {
             });
         }
 
-        let PushOptions { hidden, rehash, .. } = options;
+        let PushOptions {
+            hidden,
+            rehash,
+            force,
+            ..
+        } = options;
         let cache_folder = options.cache_folder.clone();
         let draft = options.into_draft(name)?;
 
@@ -177,16 +199,16 @@ impl Registry {
         };
         let files = PushFiles {
             path: path.to_owned(),
-            survey: Some(Survey::of(path, hidden).await?),
-            with_hidden: hidden,
+            survey: Some(Survey::for_push(path, hidden, &[]).await?),
             rehash,
+            force,
             cache_folder,
             is_local: self.client.is_local(),
         };
 
         let client = self.client.for_transfer();
         let uploaded = client
-            .upload_version(self.kind, &draft.name, files, |_| ())
+            .upload_version(self.kind, &draft, files, |_| ())
             .await?;
         self.commit(uploaded, draft).await
     }
@@ -199,11 +221,11 @@ impl Registry {
         options: PushOptions,
     ) -> Result<Version, ClientError> {
         let draft = options.into_draft(name)?;
-        self.commit(Uploaded::already_stored(cid.to_string()), draft)
+        self.commit(Pending::already_stored(cid.to_string()), draft)
             .await
     }
 
-    async fn commit(&self, content: Uploaded, draft: Draft) -> Result<Version, ClientError> {
+    async fn commit(&self, content: Pending, draft: Draft) -> Result<Version, ClientError> {
         let client = self.client.for_transfer();
         let no_wait = false;
         let committing = client.commit_version(self.kind, content, draft, no_wait);
@@ -217,13 +239,14 @@ impl Registry {
         Version::from_reply(reply.await?)
     }
 
-    /// Writes the files of a version to a folder, which must be new or empty.
+    /// Writes the files of a version to a folder, which must be new or empty, and records that
+    /// version for the folder's next push.
     pub async fn pull(
         &self,
         reference: &str,
         folder: impl AsRef<Path>,
     ) -> Result<Version, ClientError> {
-        let version = self.get(reference).await?;
+        let mut location = self.client.locate_version(self.kind, reference).await?;
 
         let folder = folder.as_ref();
         if !is_missing_or_empty(folder) {
@@ -234,10 +257,20 @@ impl Registry {
             });
         }
 
-        self.client
-            .get(&version.cid.to_string(), folder, |_| ())
-            .await?;
-        Ok(version)
+        let base = Base::of(&location);
+        let executables = self.client.executables(&base).await?;
+        let written = self.client.get(&base.address(), folder, |_| ()).await?;
+
+        let root = folder.to_owned();
+        let applied = spawn_blocking(move || executables.apply(&root)).await;
+        let applied = applied.unwrap_or_else(|error| Err(error.into()));
+        applied.map_err(|error| ClientError::file(folder, &error))?;
+
+        if written.directories > 0 {
+            let saved = Origin::new(folder)?.save(base);
+            location.version.warnings.extend(saved.err());
+        }
+        Version::from_reply(location.version)
     }
 
     /// Lists the latest version of each name.

@@ -24,6 +24,7 @@ pub mod monitor;
 mod openapi;
 #[doc(hidden)]
 pub mod params;
+mod paths;
 mod pinning;
 #[doc(hidden)]
 pub mod reply;

@@ -7,15 +7,15 @@ use axum::{
     extract::{FromRequestParts, Query},
     http::{Uri, Version, request::Parts},
 };
-use futures::FutureExt;
 
-use super::{HttpError, reply};
+use super::{HttpError, paths, reply};
 use crate::{
     base::{Cid, cid, heavy},
     config::duration,
     dag::{DagPath, cids::CidText},
     names::{ContentPath, Names},
     node::Node,
+    registry::is_reference,
 };
 
 /// The longest format string. Each of its placeholders multiplies the size of the reply.
@@ -181,17 +181,27 @@ impl Params {
         })
     }
 
-    /// Resolves the arguments that are paths below a name to paths below a CID.
+    /// Resolves the arguments that are paths below a name or a version to paths below a CID.
     pub(crate) async fn resolved(mut self, node: &Node) -> Result<Params, HttpError> {
         for at in 0..self.args.len() {
             let arg = &self.args[at];
-            if ContentPath::is_named(arg) {
+            if ContentPath::is_named(arg) || is_reference(arg) {
                 heavy::step(arg.len()).await;
-                let path = self.names(node)?.resolve_path(arg).boxed().await?;
+                let path = paths::resolve(node, &self, arg).await?;
                 self.args[at] = path.to_string();
             }
         }
         Ok(self)
+    }
+
+    /// The first `arg` as a path to a file or folder, with its name or version resolved.
+    pub(super) async fn files_path(&self, node: &Node) -> Result<DagPath, HttpError> {
+        paths::resolve_files(node, self, self.arg("ipfs-path")?).await
+    }
+
+    /// The first `arg` as a CID, which may be given by a version.
+    pub(super) async fn resolved_cid(&self, node: &Node) -> Result<Cid, HttpError> {
+        paths::resolve_cid(node, self.arg("cid")?).await
     }
 
     /// The first `arg` as a CID.

@@ -44,7 +44,6 @@ pub use self::error::Error;
 pub use self::links::name_some;
 pub use self::logs::JobLog;
 pub use self::status::{JobList, JobStage, JobState, JobStatus, JobTasks, RemovedJob};
-pub use self::versions::is_reference;
 pub use self::{
     spec::Job,
     status::{FailedTask, JobOutput},
@@ -204,6 +203,7 @@ impl Jobs {
         } else {
             DagPath::parse(path).map_err(ContentError::from)?
         };
+        let path = crate::registry::files_of(&self.content, path).await?;
         Ok(Box::pin(self.content.resolve(&path)).await?)
     }
 

@@ -159,6 +159,9 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
             .await?;
     }
     run.share_entries(&mut params, plan).boxed().await;
+    if let Some(chunker) = jobs.chunker_of(run.job).boxed().await? {
+        params.insert(handlers::CHUNKER.into(), chunker);
+    }
 
     let version = if is_reused {
         version(run, number, &mut notes).await?

@@ -7,19 +7,11 @@ use super::{Error, Job, Jobs};
 use crate::{
     base::{Cid, HasKind, Kind},
     cluster::job_leader::JobLeader,
-    registry::{Collection, Draft, RegistryError, Version, check_name},
+    registry::{
+        Collection, Draft, Location, RegistryError, Version, check_name, is_reference,
+        split_reference,
+    },
 };
-
-/// The collection of `dataset:…` or `model:…`, and the text after the colon.
-fn split(text: &str) -> Option<(Collection, &str)> {
-    let (collection, rest) = text.split_once(':')?;
-    Some((collection.parse().ok()?, rest))
-}
-
-/// Whether an input of a job names a dataset or a model.
-pub fn is_reference(input: &str) -> bool {
-    split(input).is_some()
-}
 
 impl Job {
     /// The version that the job pushes, if any.
@@ -31,7 +23,7 @@ impl Job {
                 Err(Error::Invalid("`sources` requires `push`".into()))
             };
         };
-        let Some((collection, name)) = split(target) else {
+        let Some((collection, name)) = split_reference(target) else {
             return Err(Error::Invalid(format!(
                 "invalid push target {target:?}: expected `dataset:NAME` or `model:NAME`"
             )));
@@ -40,10 +32,9 @@ impl Job {
         let draft = Draft {
             name: check_name(name)?,
             message: self.name.clone(),
-            metrics: Default::default(),
             params: self.params.clone(),
             sources: self.sources.clone(),
-            aliases: Default::default(),
+            ..Draft::default()
         };
         Ok(Some((collection, draft)))
     }
@@ -57,10 +48,10 @@ impl Jobs {
         let mut sources = Vec::new();
         for input in job.inputs() {
             let mut version_id = None;
-            if let Some((collection, text)) = split(input) {
-                let (version, path) = self.version(collection, text).boxed().await?;
-                *input = format!("{}{path}", version.cid);
-                version_id = Some(version.id);
+            if is_reference(input) {
+                let location = self.locate(input).boxed().await?;
+                *input = location.address();
+                version_id = Some(location.version.id);
             }
 
             let cid = self.resolve(input).await?;
@@ -79,46 +70,25 @@ impl Jobs {
         Ok(cids)
     }
 
-    /// Resolves `NAME[@VERSION][/PATH]` to a version and the path. Names can contain slashes too,
-    /// so without `@` the longest existing name wins.
-    async fn version<'a>(
-        &self,
-        collection: Collection,
-        text: &'a str,
-    ) -> Result<(Version, &'a str), Error> {
-        // The offsets at which the reference could end.
-        let mut ends = Vec::new();
-        for (end, _) in text.match_indices('/').chain([(text.len(), "")]) {
-            let is_name = check_name(&text[..end]).is_ok();
-            if text[..end].contains('@') {
-                ends.clear();
-            }
-            if is_name || ends.is_empty() {
-                ends.push(end);
-            }
-            if !is_name {
-                break;
-            }
+    /// Looks up an input that begins with a dataset or a model.
+    async fn locate(&self, input: &str) -> Result<Location, Error> {
+        let location = self.registry.locate(input).await?;
+        if location.version.stale {
+            let message = format!(
+                "{input} cannot be looked up without the cluster's leader; it was last known as {}",
+                location.address()
+            );
+            return Err(Error::refused(Kind::Offline, message));
         }
+        Ok(location)
+    }
 
-        loop {
-            let (reference, path) = text.split_at(ends.pop().unwrap_or(text.len()));
-            let version = match self.registry.get(collection, &reference.parse()?).await {
-                Err(RegistryError::NotFound(_)) if !ends.is_empty() => continue,
-                version => version?,
-            };
-
-            if version.stale {
-                let reason = format!(
-                    "{collection}:{reference} cannot be looked up without the cluster's leader"
-                );
-                return Err(Error::refused(
-                    Kind::Offline,
-                    format!("{reason}; it was last known as {}", version.cid),
-                ));
-            }
-            return Ok((version, path));
-        }
+    /// The chunker that the name which a job pushes to remembers.
+    pub(super) async fn chunker_of(&self, job: &Job) -> Result<Option<String>, Error> {
+        let Some((collection, draft)) = job.draft()? else {
+            return Ok(None);
+        };
+        Ok(self.registry.chunker(collection, &draft.name).await?)
     }
 
     /// Checks, before any task runs, that this node could push the job's result.

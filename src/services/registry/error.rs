@@ -1,5 +1,6 @@
 //! Sans-IO: errors of datasets and models.
 
+use super::Collection;
 use crate::{
     base::{CidError, HasKind, Kind},
     cluster::ClusterError,
@@ -36,6 +37,27 @@ pub enum RegistryError {
         number: u32,
         alias: String,
     },
+    #[error(
+        "nothing was pushed: the folder has {name}@{base}, and this push would undo the changes up \
+         to {name}@{latest}. Get them with `ipfs-kit {collection} pull {name} --update -o FOLDER`, \
+         or force the push"
+    )]
+    Outdated {
+        collection: Collection,
+        name: String,
+        base: u32,
+        latest: u32,
+    },
+    #[error(
+        "nothing was pushed: {reference} has files that this push would drop, because they are \
+         hidden or ignored: {paths}. Include them (`--hidden`), delete them, or force the push"
+    )]
+    WouldDrop { reference: String, paths: String },
+    #[error(
+        "{text} cannot be looked up while the cluster's leader is out of reach; it was last known \
+         as {last_known}, which you can use in its place"
+    )]
+    MayHaveMoved { text: String, last_known: String },
     #[error("versions can be removed once all masters of the cluster are upgraded")]
     Upgrading,
     #[error(
@@ -89,6 +111,8 @@ impl HasKind for RegistryError {
             RegistryError::NotFound(_) => Kind::NotFound,
             RegistryError::Ambiguous { .. }
             | RegistryError::HasAlias { .. }
+            | RegistryError::Outdated { .. }
+            | RegistryError::WouldDrop { .. }
             | RegistryError::Upgrading => Kind::Conflict,
             RegistryError::TooFewCopies { .. } => Kind::Conflict,
             RegistryError::NotRestored { source, .. } => source.kind(),
@@ -96,7 +120,9 @@ impl HasKind for RegistryError {
             RegistryError::Damaged(_) => Kind::Corrupt,
             RegistryError::Store(error) => error.kind(),
             RegistryError::Leecher => Kind::Denied,
-            RegistryError::NoDaemon | RegistryError::Stopped => Kind::Offline,
+            RegistryError::NoDaemon
+            | RegistryError::MayHaveMoved { .. }
+            | RegistryError::Stopped => Kind::Offline,
             RegistryError::Content(error) => error.kind(),
             RegistryError::Metadata(error) => error.kind(),
             RegistryError::Cluster(error) => error.kind(),

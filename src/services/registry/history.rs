@@ -9,7 +9,7 @@ use std::{
 use super::{
     Collection, Move, RegistryError, Result, Version,
     reference::Selector,
-    rows::{Former, Item, Origin, Row, StoredRow, VersionRow},
+    rows::{Former, Item, Origin, Packing, Row, StoredRow, VersionRow},
 };
 use crate::base::{Cid, OrderBy, PeerId};
 
@@ -229,6 +229,7 @@ impl History {
     /// A version as users see it, still without the names of its sources.
     pub fn describe(&self, row: &VersionRow) -> Version {
         let mut version = Version::new(self.collection, &self.name, row, self.aliases_of(row));
+        version.chunker = self.chunker_at(row.number);
         if self.unheld.contains(&row.id) {
             version.warnings.push(format!(
                 "{} was migrated or imported without its files; push them again, or remove the \
@@ -237,6 +238,47 @@ impl History {
             ));
         }
         version
+    }
+
+    /// The chunker that the name remembers at a version. A member of an earlier release does not
+    /// pass it on, so earlier versions count too.
+    pub fn chunker_at(&self, number: u32) -> Option<String> {
+        let mut earlier = self.versions.iter().filter(|row| row.number <= number);
+        earlier.find_map(|row| row.packing.chunker.clone())
+    }
+
+    /// Fails if a push of these files, which were changed from the version `base`, would undo the
+    /// changes of a later version. A base that this name never had cannot be compared.
+    pub fn check_base(&self, base: &Cid, content: &Cid, packing: &Packing) -> Result<()> {
+        let kept = self.versions.iter().find(|version| version.id == *base);
+        let removed = self.removals.iter().find(|removal| removal.id == *base);
+        let number = kept.map(|row| row.number).or(removed.map(|row| row.number));
+        let (Some(number), Some(newest)) = (number, self.versions.first()) else {
+            return Ok(());
+        };
+
+        let has_files_of_base = |latest: &VersionRow| match (kept, removed) {
+            (Some(base), _) => latest.has_files(&base.content, &base.packing),
+            (None, removed) => removed
+                .and_then(|removal| removal.was.as_ref())
+                .is_some_and(|was| was.content == latest.content),
+        };
+        let is_undone = |latest: &VersionRow| {
+            latest.number == newest.number
+                && latest.number >= number
+                && !latest.has_files(content, packing)
+                && !has_files_of_base(latest)
+        };
+
+        if self.versions.iter().any(is_undone) {
+            return Err(RegistryError::Outdated {
+                collection: self.collection,
+                name: self.name.clone(),
+                base: number,
+                latest: newest.number,
+            });
+        }
+        Ok(())
     }
 
     /// The number for a new version. The numbers of removed versions are never reused.

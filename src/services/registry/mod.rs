@@ -6,9 +6,12 @@
 //! is never given twice; a number that migrated versions share resolves to an error, never to
 //! either version. Start with [`Registry::push`].
 
+mod commits;
 mod diff;
 mod error;
 mod history;
+mod left_out;
+mod location;
 mod migration;
 mod push;
 mod records;
@@ -33,13 +36,16 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 pub use self::{
+    commits::{SOURCE_PARAM, is_commit},
     diff::{Diff, ValueChange},
     error::RegistryError,
+    left_out::MAX_LEFT_OUT,
+    location::{Location, files_of, is_reference, split_reference},
     reference::{Collection, Reference, check_alias, check_name},
     restore::{SavedName, SavedVersion},
     transfer::{export, import},
     undo::{RemovedList, RemovedVersion, RestoredVersions},
-    version::{Draft, List, Log, Move, Version},
+    version::{Draft, List, Log, MAX_EXECUTABLES_BYTES, Move, Version},
 };
 use self::{
     history::{Author, History},
@@ -179,6 +185,12 @@ impl Registry {
         version.stale = staleness.is_some();
         version.warnings.extend(staleness);
         Ok(version)
+    }
+
+    /// The chunker that a name remembers for its next version.
+    pub async fn chunker(&self, collection: Collection, name: &str) -> Result<Option<String>> {
+        self.refresh(Scope::Name(collection, name)).await?;
+        Ok(self.history(collection, name).await?.chunker_at(u32::MAX))
     }
 
     pub async fn log(&self, collection: Collection, name: &str) -> Result<Log> {

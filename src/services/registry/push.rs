@@ -8,9 +8,10 @@ use tokio::sync::oneshot;
 use super::{
     Collection, Draft, Registry, RegistryError, Result, Version,
     history::{History, Removal},
-    records,
+    records::{self, Manifest},
     reference::Selector,
-    rows::{Item, Scope, VersionRow},
+    rows::{Item, Packing, Scope, VersionRow},
+    split_reference,
     sync::Authority,
 };
 use crate::{
@@ -22,6 +23,7 @@ use crate::{
         replication::{PinStatus, Pool},
     },
     content::Content,
+    dag::Chunking,
     metadata::Record,
     store::pins::HoldGuard,
 };
@@ -48,6 +50,7 @@ pub(super) struct Candidate<'a> {
     pub content: Cid,
     /// `None` if the push repeats the existing version `id`.
     pub record: Option<Record>,
+    pub packing: Packing,
     /// Whether the version is a spread pin with its content as a part, which this node need not
     /// fetch.
     pub is_in_parts: bool,
@@ -163,9 +166,21 @@ impl Registry {
             Authority::Leader(cluster) | Authority::Upgrading(cluster) => Some(cluster),
         };
 
+        let history = self.history(collection, &draft.name).await?;
+        let manifest = Manifest {
+            content: root,
+            record,
+            chunker: chosen_chunker(draft)?.or_else(|| history.chunker_at(u32::MAX)),
+            executables: draft.executables.clone(),
+        };
+        let packing = manifest.packing();
+        // The commit checks this again; here it spares the wait for copies.
+        check_base(&history, draft, &root, &packing)?;
+        let unchecked = Box::pin(self.check_left_out(&history, &root, draft)).await?;
+
         let is_in_parts = match authority {
             Authority::Leader(cluster) => {
-                self.is_for_parts(cluster, root, record.size.unwrap_or(0), wait)
+                self.is_for_parts(cluster, root, manifest.record.size.unwrap_or(0), wait)
                     .await?
             }
             _ => false,
@@ -174,47 +189,55 @@ impl Registry {
             Box::pin(self.content_for_push()?.fetch(&root)).await?;
         }
         let repeated = self
-            .repeated_version(collection, &draft.name, &record, cluster)
+            .repeated_version(collection, &draft.name, &manifest, cluster)
             .await?;
 
         let adding = self.content.repo().blocks().adding();
         let id = match repeated {
             Some(id) => id,
-            None => self.store_manifest(&record, root).await?,
+            None => self.store_manifest(&manifest).await?,
         };
         let _manifest = self.content.hold(id).await?;
         drop(adding);
 
-        let record = repeated.is_none().then_some(record);
+        let record = repeated.is_none().then_some(manifest.record);
         let candidate = Candidate {
             collection,
             draft,
             id,
             content: root,
             record,
+            packing,
             is_in_parts,
             fence,
             removal: None,
         };
-        match cluster {
-            None => self.commit_version(&candidate).await,
+        let mut version = match cluster {
+            None => self.commit_version(&candidate).await?,
             Some(cluster) => {
-                Box::pin(self.copy_and_commit(cluster, authority, &candidate, wait)).await
+                Box::pin(self.copy_and_commit(cluster, authority, &candidate, wait)).await?
             }
-        }
+        };
+        version.warnings.extend(unchecked);
+        Ok(version)
     }
 
-    /// The id of the latest version, if `record` equals it and it is not lost.
+    /// The id of the latest version, if it has this manifest and it is not lost.
     async fn repeated_version(
         &self,
         collection: Collection,
         name: &str,
-        record: &Record,
+        manifest: &Manifest,
         cluster: Option<&Cluster>,
     ) -> Result<Option<Cid>> {
         let history = self.history(collection, name).await?;
         let latest = history.select(&Selector::Latest).ok();
-        let Some(latest) = latest.filter(|latest| latest.record == *record) else {
+        let is_equal = |latest: &&VersionRow| {
+            latest.record == manifest.record
+                && latest.has_files(&manifest.content, &manifest.packing())
+                && history.chunker_at(latest.number) == manifest.chunker
+        };
+        let Some(latest) = latest.filter(is_equal) else {
             return Ok(None);
         };
 
@@ -228,8 +251,8 @@ impl Registry {
         Ok((latest.is_held && self.content.has_all_blocks(&latest.id).await?).then_some(latest.id))
     }
 
-    async fn store_manifest(&self, record: &Record, root: Cid) -> Result<Cid> {
-        let manifest = vec![records::manifest(record, root, random::bytes())];
+    async fn store_manifest(&self, manifest: &Manifest) -> Result<Cid> {
+        let manifest = vec![records::to_dag_json(manifest, random::bytes())];
         let content = self.content_for_push()?;
         let storing = content.dag_put(
             manifest,
@@ -326,6 +349,7 @@ impl Registry {
     pub(super) async fn commit_version(&self, candidate: &Candidate<'_>) -> Result<Version> {
         let selector = Selector::Id(candidate.id.to_string());
         let mut is_upgrading = false;
+        let draft = candidate.draft;
 
         let mut plan = |history: &History, authority: Authority<'_>| {
             let author = self.author();
@@ -336,6 +360,9 @@ impl Registry {
                 (Ok(_), _) => {}
                 (Err(removed), None) => return Err(removed),
                 (Err(_), Some(record)) => {
+                    // The leader commits these rows only after exactly this history.
+                    check_base(history, draft, &candidate.content, &candidate.packing)?;
+
                     let number = match candidate.removal {
                         Some(removal) => history.number_to_restore(removal)?,
                         None => history.next_number()?,
@@ -351,10 +378,11 @@ impl Registry {
                         created_ms: was.map_or(author.now_ms, |was| was.created_ms),
                         is_held: true,
                         has_old_pins: is_upgrading,
+                        packing: candidate.packing.clone(),
                     }))))
                 }
             }
-            for alias in &candidate.draft.aliases {
+            for alias in &draft.aliases {
                 // A version that comes back takes no alias from another.
                 if candidate.removal.is_none() || history.target_of(alias).is_none() {
                     rows.extend(history.move_alias(alias, Some(candidate.id), author)?);
@@ -362,11 +390,21 @@ impl Registry {
             }
             Ok(rows)
         };
-        let name = &candidate.draft.name;
+        let name = &draft.name;
         let changing = self.change(candidate.collection, name, candidate.fence, &mut plan);
         let history = Box::pin(changing).await?;
 
         let mut version = self.describe(&history, history.select(&selector)?)?;
+        if let Some(base) = base_of(draft)?
+            && history.versions.len() > 1
+            && candidate.record.is_some()
+            && !(history.has(&base) || history.was_removed(&base))
+        {
+            version.warnings.push(format!(
+                "the folder comes from a version of another cluster or node, so it was not \
+                 compared with the earlier versions of {name} here"
+            ));
+        }
         if is_upgrading {
             version.warnings.push(
                 "until all masters are upgraded, another member may assign the same number".into(),
@@ -382,16 +420,11 @@ impl Registry {
                 "invalid source {text:?}: expected `dataset:NAME`, `model:NAME@3` or a CID"
             ))
         };
-        let Some((collection, reference)) = text.split_once(':') else {
+        let Some((collection, reference)) = split_reference(text) else {
             return cid::parse(text).map_err(|_| invalid());
         };
 
-        let version = self
-            .get(
-                collection.parse().map_err(|_| invalid())?,
-                &reference.parse()?,
-            )
-            .await?;
+        let version = self.get(collection, &reference.parse()?).await?;
         if version.stale {
             return Err(ClusterError::NoLeader {
                 reason: format!("failed to look up the source {text}"),
@@ -399,6 +432,25 @@ impl Registry {
             .into());
         }
         Ok(cid::parse(&version.id)?)
+    }
+}
+
+/// The chunker that a push names, in its usual spelling.
+fn chosen_chunker(draft: &Draft) -> Result<Option<String>> {
+    let chunker = draft.chunker.as_deref().map(Chunking::parse).transpose();
+    let chunker = chunker.map_err(|error| RegistryError::Invalid(error.to_string()))?;
+    Ok(chunker.map(|chunker| chunker.to_string()))
+}
+
+fn base_of(draft: &Draft) -> Result<Option<Cid>> {
+    Ok(draft.based_on.as_deref().map(cid::parse).transpose()?)
+}
+
+/// Fails if a push would undo a version that is later than the one it is based on.
+fn check_base(history: &History, draft: &Draft, content: &Cid, packing: &Packing) -> Result<()> {
+    match base_of(draft)? {
+        Some(base) => history.check_base(&base, content, packing),
+        None => Ok(()),
     }
 }
 

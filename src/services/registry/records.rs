@@ -1,14 +1,14 @@
 //! Sans-IO: versions and moves of aliases as metadata records, which queries and members of earlier
 //! releases read. Any member may write any record, so one that is malformed is skipped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{
     Collection, Move, check_alias, check_name,
-    rows::{Item, Row, VersionRow},
+    rows::{Item, Packing, Row, VersionRow},
 };
 use crate::{
     base::{Block, Cid, Codec, Hash, cid},
@@ -34,6 +34,10 @@ fn type_of(record: &Record) -> Option<(Collection, bool)> {
     Some((of_move.unwrap_or(name).parse().ok()?, of_move.is_some()))
 }
 
+pub(super) fn is_of_version(record: &Record) -> bool {
+    matches!(type_of(record), Some((_, false)))
+}
+
 /// Excludes the record of a version or move from migration. Leaves records of other types
 /// unchanged.
 pub(super) fn mark_search_only(record: &mut Record) {
@@ -51,35 +55,61 @@ pub(super) fn is_search_only(entry: &Entry) -> bool {
         .is_some_and(|record| record.properties.contains_key(SEARCH_ONLY))
 }
 
+/// The block whose CID is the id of a version.
+pub(super) struct Manifest {
+    pub content: Cid,
+    /// Its size is not part of the block.
+    pub record: Record,
+    pub chunker: Option<String>,
+    pub executables: BTreeSet<String>,
+}
+
+impl Manifest {
+    pub fn packing(&self) -> Packing {
+        Packing::new(self.chunker.clone(), &self.executables)
+    }
+}
+
 /// A version's manifest in DAG-JSON. Sources are strings, not links: holding a model must not fetch
 /// its training data. The manifest is copied before the version has a number, so the `nonce` gives
 /// each push of equal content its own id.
-pub(super) fn manifest(record: &Record, root: Cid, nonce: [u8; 16]) -> Vec<u8> {
-    let manifest = json!({
+pub(super) fn to_dag_json(manifest: &Manifest, nonce: [u8; 16]) -> Vec<u8> {
+    let record = &manifest.record;
+    let mut json = json!({
         "type": record.media_type,
         "name": record.name,
         "message": record.description,
         "properties": record.properties,
         "sources": Vec::from_iter(record.derived_from.iter().map(Cid::to_string)),
-        "content": {"/": root.to_string()},
+        "content": {"/": manifest.content.to_string()},
         "nonce": data_encoding::HEXLOWER.encode(&nonce),
     });
-    manifest.to_string().into_bytes()
+
+    if let Some(chunker) = &manifest.chunker {
+        json["chunker"] = json!(chunker);
+    }
+    if !manifest.executables.is_empty() {
+        json["executables"] = json!(manifest.executables);
+    }
+    json.to_string().into_bytes()
 }
 
-/// The reverse of [`manifest`]: the CID of the files, and the record without its size.
-pub(super) fn from_manifest(dag_json: &[u8]) -> Option<(Cid, Record)> {
+/// The reverse of [`to_dag_json`].
+pub(super) fn from_manifest(dag_json: &[u8]) -> Option<Manifest> {
     #[derive(Deserialize)]
-    struct Manifest {
+    struct Stored {
         r#type: Option<String>,
         name: Option<String>,
         message: Option<String>,
         properties: BTreeMap<String, Property>,
         sources: Vec<String>,
         content: BTreeMap<String, String>,
+        chunker: Option<String>,
+        #[serde(default)]
+        executables: BTreeSet<String>,
     }
 
-    let mut manifest: Manifest = serde_json::from_slice(dag_json).ok()?;
+    let mut manifest: Stored = serde_json::from_slice(dag_json).ok()?;
     let root = cid::parse(manifest.content.get("/")?).ok()?;
     let sources = manifest.sources.iter().map(|text| cid::parse(text).ok());
     // The manifests of earlier releases have the number.
@@ -93,7 +123,12 @@ pub(super) fn from_manifest(dag_json: &[u8]) -> Option<(Cid, Record)> {
         properties: manifest.properties,
         ..Record::default()
     };
-    Some((root, record))
+    Some(Manifest {
+        content: root,
+        record,
+        chunker: manifest.chunker,
+        executables: manifest.executables,
+    })
 }
 
 pub(super) fn of_version(version: &VersionRow) -> (Cid, Record) {
@@ -204,6 +239,7 @@ pub(super) fn read(entry: &Entry) -> Option<Row> {
             created_ms: entry.stamp.ms,
             is_held: false,
             has_old_pins: true,
+            packing: Packing::default(),
         }))
     };
     Some(Row {

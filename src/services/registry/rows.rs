@@ -1,6 +1,10 @@
 //! Sans-IO: the rows of the registry, as they are on disk, in the Raft log and in an export.
 
+use std::collections::BTreeSet;
+
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::{Collection, Move, RegistryError, Result};
 use crate::{
@@ -55,6 +59,40 @@ pub(super) struct VersionRow {
     pub is_held: bool,
     /// Whether the version also has the user pins by which earlier releases kept it.
     pub has_old_pins: bool,
+    /// Released builds neither write nor read it.
+    #[serde(default, skip_serializing_if = "Packing::is_plain")]
+    pub packing: Packing,
+}
+
+/// What a version's manifest says about its files beside their CID, so that a push need not read
+/// the manifests of earlier versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Packing {
+    /// The chunker that the name remembers.
+    pub chunker: Option<String>,
+    /// A hash of the list of executable files, unless that is empty.
+    pub executables: Option<String>,
+}
+
+impl Packing {
+    pub fn new(chunker: Option<String>, executables: &BTreeSet<String>) -> Packing {
+        let hash = || HEXLOWER.encode(&Sha256::digest(cbor::to_vec(executables))[..16]);
+        Packing {
+            chunker,
+            executables: (!executables.is_empty()).then(hash),
+        }
+    }
+
+    fn is_plain(&self) -> bool {
+        *self == Packing::default()
+    }
+}
+
+impl VersionRow {
+    /// Whether the version has these files with these run bits.
+    pub fn has_files(&self, content: &Cid, packing: &Packing) -> bool {
+        self.content == *content && self.packing.executables == packing.executables
+    }
 }
 
 /// How a node's row relates to the cluster's table.

@@ -14,10 +14,7 @@ use super::{
     rows::Scope,
     sync::Authority,
 };
-use crate::{
-    base::{Cid, Codec, HasKind, Kind, OrderBy},
-    metadata::Record,
-};
+use crate::base::{Cid, Codec, HasKind, Kind, OrderBy};
 
 /// How long peers may take to send a manifest. Members delete it together with the files.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -129,25 +126,24 @@ impl Registry {
         removal: &Removal,
     ) -> Result<Version> {
         let _manifest = self.content.hold(removal.id).await?;
-        let Some((content, record)) = self.read_manifest(removal.id).await? else {
+        let Some(manifest) = self.read_manifest(removal.id).await? else {
             return Err(manifest_is_gone(collection, name, removal));
         };
-        let size = record.size.unwrap_or(0);
+        let content = manifest.content;
+        let size = manifest.record.size.unwrap_or(0);
 
         let draft = Draft {
             name: name.into(),
-            message: None,
-            metrics: Default::default(),
-            params: Default::default(),
-            sources: Vec::new(),
             aliases: history.former_aliases(removal).into_iter().collect(),
+            ..Draft::default()
         };
         let mut candidate = Candidate {
             collection,
             draft: &draft,
             id: removal.id,
             content,
-            record: Some(record),
+            packing: manifest.packing(),
+            record: Some(manifest.record),
             is_in_parts: false,
             fence: None,
             removal: Some(removal),
@@ -178,8 +174,8 @@ impl Registry {
         Ok(version)
     }
 
-    /// The CID of a version's files, and its record; `None` if no node sends the manifest.
-    async fn read_manifest(&self, id: Cid) -> Result<Option<(Cid, Record)>> {
+    /// A version's manifest, with the size of its files; `None` if no node sends it.
+    async fn read_manifest(&self, id: Cid) -> Result<Option<records::Manifest>> {
         let content = self.content_for_push()?;
         let hasty = content.with_timeout(MANIFEST_TIMEOUT);
 
@@ -193,10 +189,11 @@ impl Registry {
         };
 
         let unreadable = || RegistryError::Invalid(format!("{id} is not a version's manifest"));
-        let (root, mut record) = records::from_manifest(&manifest).ok_or_else(unreadable)?;
-        record.size = content.node_stat(&root.into()).await?.cumulative_size;
-        record.check()?;
-        Ok(Some((root, record)))
+        let mut manifest = records::from_manifest(&manifest).ok_or_else(unreadable)?;
+        let files = content.node_stat(&manifest.content.into()).await?;
+        manifest.record.size = files.cumulative_size;
+        manifest.record.check()?;
+        Ok(Some(manifest))
     }
 }
 

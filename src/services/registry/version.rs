@@ -17,9 +17,11 @@ use crate::{
 
 /// The limit for each of a push's lists: metrics and parameters together, sources, and aliases.
 const MAX_ITEMS: usize = 60;
+/// The limit for the list of executable files, in JSON.
+pub const MAX_EXECUTABLES_BYTES: usize = 128 * 1024;
 
 /// The description of a new version.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RegistryDraft")]
 pub struct Draft {
@@ -40,6 +42,20 @@ pub struct Draft {
     /// Aliases to point to the new version
     #[serde(default)]
     pub aliases: BTreeSet<String>,
+    /// The id of the version that the files were changed from. The push is refused if it would undo
+    /// a later version
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub based_on: Option<String>,
+    /// With `based_on`, up to 1,000 percent-encoded paths that exist but were left out, such as
+    /// hidden ones. The push is refused if the latest version has one of them
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
+    /// The chunker that the name remembers from now on
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunker: Option<String>,
+    /// The percent-encoded paths of executable files. A folder stands for all files below it
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub executables: BTreeSet<String>,
 }
 
 /// A version of a dataset or a model.
@@ -70,6 +86,12 @@ pub struct Version {
     pub params: BTreeMap<String, String>,
     /// Inputs that the version was made from
     pub sources: Vec<Source>,
+    /// The chunker that the name remembers for its pushes; null for the node's default
+    #[serde(default)]
+    pub chunker: Option<String>,
+    /// Whether the manifest lists files that are executable
+    #[serde(default)]
+    pub has_executables: bool,
     /// Peer ID of the node that pushed it
     pub author: String,
     /// Time of the push, in milliseconds since 1970
@@ -151,6 +173,11 @@ impl Draft {
         self.aliases
             .iter()
             .try_for_each(|alias| check_alias(alias).map(drop))?;
+        if self.executables.iter().map(String::len).sum::<usize>() > MAX_EXECUTABLES_BYTES {
+            return Err(RegistryError::Invalid(format!(
+                "the paths of the executable files have more than {MAX_EXECUTABLES_BYTES} bytes"
+            )));
+        }
 
         let metrics = self
             .metrics
@@ -213,6 +240,8 @@ impl Version {
                     reference: None,
                 })
                 .collect(),
+            chunker: row.packing.chunker.clone(),
+            has_executables: row.packing.executables.is_some(),
             author: row.author.to_string(),
             created_ms: row.created_ms,
             stale: false,

@@ -30,6 +30,7 @@ pub fn text_at(object: &Value, key: &str) -> String {
 
 /// Writes a file; returns its path as an argument for a command.
 pub fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> String {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, bytes).unwrap();
     path.to_string_lossy().into_owned()
 }

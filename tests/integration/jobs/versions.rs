@@ -177,3 +177,23 @@ fn a_detached_job_pushes_once_it_completes_with_the_version_that_it_was_given() 
     let error = world.join(&master, "leecher", "leecher").fails(&submit);
     assert!(error.contains("a leecher can only read"), "{error}");
 }
+
+#[test]
+fn a_job_cuts_its_results_with_the_chunker_of_the_name() {
+    let world = World::new();
+    let daemon = world.start("alone", Start::default());
+    world.write("in/a", "several chunks");
+    let input = world.path("in");
+
+    let pushed = daemon.json(&["dataset", "push", "out", &input, "--chunker", "size-4"]);
+    let job = daemon.json(&[
+        "job",
+        "run",
+        "copy",
+        "--over",
+        &input,
+        "--push",
+        "dataset:out",
+    ]);
+    assert_eq!(job["cid"], pushed["cid"]);
+}

@@ -1,6 +1,9 @@
 //! Datasets and models: versions, aliases, lineage, and their way to other members.
 
 mod agreement;
+mod follow;
+mod poor_links;
+mod references;
 mod undo;
 mod update;
 mod upgrade;

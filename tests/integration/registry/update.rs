@@ -173,7 +173,7 @@ fn local_changes_stop_it_and_other_files_stay() {
     let second = setup.version("edit=2 same=1 becomes=2 new=2");
     setup.update("d@1");
 
-    for name in ["edit", "same", "gone/a"] {
+    for name in ["edit", "gone/a"] {
         let path = setup.out.join(name);
         let time = path.metadata().unwrap().modified().unwrap();
         fs::write(&path, "x").unwrap();
@@ -189,10 +189,16 @@ fn local_changes_stop_it_and_other_files_stay() {
 
     fs::write(setup.out.join("gone/mine"), "x").unwrap();
     fs::remove_file(setup.out.join("same")).unwrap();
+    fs::remove_file(setup.out.join("edit")).unwrap();
     let warnings = setup.update("d@2")["warnings"].to_string();
+    for part in ["gone/mine", "discards: same", "deleted files: edit"] {
+        assert!(warnings.contains(part), "{warnings}");
+    }
     assert!(
-        warnings.contains("gone/mine") && warnings.contains("deleted files: same"),
-        "{warnings}"
+        setup
+            .run(binary(), &["d@2", "--update", "--force"])
+            .status
+            .success()
     );
     fs::remove_file(setup.out.join("gone/mine")).unwrap();
     fs::remove_dir(setup.out.join("gone")).unwrap();
@@ -204,7 +210,7 @@ fn local_changes_stop_it_and_other_files_stay() {
 }
 
 #[test]
-fn without_a_record_equal_files_are_used_and_never_removed() {
+fn without_a_record_equal_files_are_used() {
     let setup = Setup::new();
     setup.version("edit=2");
     fs::write(setup.source.join("edit"), "1").unwrap();
@@ -214,8 +220,7 @@ fn without_a_record_equal_files_are_used_and_never_removed() {
 
     setup.assert_refused("d@1", "no earlier pull into it is recorded");
     assert_eq!(counts(&setup.update("d@2")), [0, 0, 0]);
-    assert_eq!(counts(&setup.update("d@1")), [1, 0, 1]);
-    assert!(setup.out.join("mine").exists());
+    assert_eq!(counts(&setup.update("d@1")), [1, 1, 1]);
 }
 
 const TYPES: [&str; 3] = [
@@ -242,7 +247,7 @@ fn types_change_and_no_link_is_followed() {
     setup.update("d@1");
     fs::remove_dir_all(setup.out.join("b")).unwrap();
     symlink(&outside, setup.out.join("b")).unwrap();
-    setup.assert_refused("d@1", "local changes: b;");
+    setup.update("d@1");
     setup.assert_refused("d@3", "local changes: b;");
     assert_eq!(tree(&outside), before);
 }
@@ -298,7 +303,7 @@ fn an_update_that_is_killed_at_any_step_continues_to_another_version() {
     let setup = Setup::new();
     let versions = TYPES.map(|entries| setup.version(entries));
 
-    for calls in ["pwrite64", "unlinkat", "/^rename"] {
+    for calls in ["write", "unlinkat", "/^rename"] {
         for number in 1.. {
             setup.update("d@1");
             let mut strace = program("strace");

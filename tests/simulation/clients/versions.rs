@@ -67,7 +67,17 @@ async fn push_model(world: &World, member: &Member, chance: &mut Chance) -> Repl
     let root = &folder.dag.root;
     pins::add(world, member, &folder).await?;
 
-    let version = json!({"name": MODEL});
+    // Half of the pushes are of a folder that has the latest version.
+    let mut version = json!({"name": MODEL});
+    let mut base_number = None;
+    let query = [("kind", "model"), ("arg", MODEL)];
+    if chance.below(2) == 0
+        && let Ok(base) = member.get("/api/v2/registry/version", &query).await
+    {
+        version["based_on"] = base["id"].clone();
+        base_number = base["version"].as_u64();
+    }
+
     let request = json!({"kind": "model", "content": root, "no_wait": true, "version": version});
     let began = now();
     let reply = member.post("/api/v2/registry/push", request).await;
@@ -75,6 +85,9 @@ async fn push_model(world: &World, member: &Member, chance: &mut Chance) -> Repl
 
     match number {
         Ok(number) => {
+            if base_number.is_some_and(|base| number != base + 1) {
+                violation!("version {number} has undone those after {base_number:?}");
+            }
             world
                 .history
                 .borrow_mut()

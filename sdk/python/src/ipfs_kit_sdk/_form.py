@@ -5,12 +5,13 @@ import os
 import re
 import secrets
 import warnings
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import IO, cast
 from urllib.parse import quote
 
 from ._checked import read_pieces
+from ._ignore import IGNORE_FILE
 
 Content = str | bytes | bytearray | memoryview | os.PathLike[str] | IO[bytes] | Iterable[bytes]
 
@@ -42,8 +43,19 @@ def _path_or_text(text: str) -> Path | bytes:
 
 
 class Form:
-    def __init__(self, content: Content, hidden: bool = False, *, as_data: bool = False, as_folder: bool = False) -> None:
-        """`as_data` follows symbolic links and keeps `FORMAT_FILES`; `as_folder` puts a single file into a folder."""
+    def __init__(
+        self,
+        content: Content,
+        hidden: bool = False,
+        *,
+        as_data: bool = False,
+        as_folder: bool = False,
+        is_ignored: Callable[[str, Path], bool] | None = None,
+    ) -> None:
+        """`as_data` follows symbolic links and keeps `FORMAT_FILES`; `as_folder` puts a single file into a folder.
+
+        `is_ignored` gets each path below the folder, and its place on disk. With it, the folder's ignore file is kept.
+        """
         if isinstance(content, str):
             content = _path_or_text(content)
 
@@ -51,7 +63,11 @@ class Form:
         self._hidden = hidden
         self._as_data = as_data
         self._as_folder = as_folder
+        self._is_ignored = is_ignored
+        self._kept_names = {*(FORMAT_FILES if as_data else ()), *([IGNORE_FILE] if is_ignored else ())}
         self.left_out: set[str] = set()
+        self.ignored: set[str] = set()
+        self.modes: dict[str, int] = {}
         self._boundary = secrets.token_hex(16)
         self.media_type = f"multipart/form-data; boundary={self._boundary}"
         self.repeatable = isinstance(content, bytes | bytearray | memoryview | os.PathLike)
@@ -89,12 +105,17 @@ class Form:
 
             yield from self._part(name, "application/x-directory", [])
             for entry in sorted(os.listdir(path)):
-                if self._hidden or not entry.startswith(".") or (self._as_data and entry in FORMAT_FILES):
+                below_root = f"{name}/{entry}".partition("/")[2]
+                if self._is_ignored and self._is_ignored(below_root, path / entry):
+                    self.ignored.add(below_root)
+                elif self._hidden or not entry.startswith(".") or entry in self._kept_names:
                     yield from self._tree(path / entry, f"{name}/{entry}", (*above, target))
                 else:
-                    self.left_out.add(f"{name}/{entry}".partition("/")[2])
+                    self.left_out.add(below_root)
         elif path.is_file():
             with path.open("rb") as file:
+                if self._is_ignored:
+                    self.modes[name.partition("/")[2]] = os.fstat(file.fileno()).st_mode
                 yield from self._part(name, FILE, file)
         elif path.is_symlink() and not path.exists():
             raise ValueError(f"{path} is a symbolic link to {os.readlink(path)}, which does not exist")

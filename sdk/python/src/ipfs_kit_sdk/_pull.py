@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from . import _content, _samples
+from . import _content, _modes, _samples
 from ._session import Json, Session
 from .errors import InvalidError
 
@@ -22,26 +22,30 @@ from .errors import InvalidError
 CLOCK_STEP_SECONDS = 2
 
 
-async def into_folder(session: Session, version: Json, folder: Path) -> Path:
+async def into_folder(session: Session, version: Json, part: str, folder: Path) -> Path:
     if _is_filled(folder):
         raise FileExistsError(f"{folder} is not empty, and versions must not mix")
 
     with _staging(folder) as staged:
-        await _download(session, version, staged)
+        await _download(session, version, part, staged)
         staged.rename(folder)
     return folder
 
 
-async def into_cache(session: Session, version: Json) -> Path:
+async def into_cache(session: Session, version: Json, part: str) -> Path:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "ipfs_kit").expanduser().resolve()
-    folder = _below(cache, version["cid"])
+    # Versions with the same files may differ in their run bits.
+    name = version["id"] if version.get("has_executables") else version["cid"]
+    if part:
+        name += "-" + hashlib.sha256(part.encode()).hexdigest()[:16]
+    folder = _below(cache, name)
     if _is_filled(folder):
         if await session.io.offload(lambda: _seal_path(folder, folder).exists()):
             return folder
         _set_aside(folder)
 
     with _staging(folder) as staged:
-        await _download(session, version, staged)
+        await _download(session, version, part, staged)
         await session.io.offload(partial(_seal, folder, staged))
         try:
             staged.rename(folder)
@@ -86,10 +90,17 @@ def _set_aside(folder: Path) -> None:
         warnings.warn(f"the cached files may have been changed, and are pulled again; the old ones are now in {aside}", stacklevel=2)
 
 
-async def _download(session: Session, version: Json, folder: Path) -> None:
-    root = version["cid"]
-    stat = await _content.stat(session, root)
-    files = [(Path(version["name"]).name, root, stat["size"])] if stat["type"] == "file" else await _samples.listing(session, root)
+async def _download(session: Session, version: Json, part: str, folder: Path) -> None:
+    stat = await _content.stat(session, version["cid"] + part)
+    await _download_files(session, stat, Path(version["name"] + part).name, folder)
+
+    above = part.rpartition("/")[0] if stat["type"] == "file" else part
+    await session.io.offload(partial(_modes.set_run_bits, folder, await _modes.listed_in(session, version), above))
+
+
+async def _download_files(session: Session, stat: Json, name_of_file: str, folder: Path) -> None:
+    root = stat["cid"]
+    files = [(name_of_file, root, stat["size"])] if stat["type"] == "file" else await _samples.listing(session, root)
     if _samples.has_replaced_names(files):
         await _download_archive(session, root, folder)
         return

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import SupportsFloat
 
-from . import _pull, _records
-from ._form import Form, hidden_files_warning
+from . import _pull, _push, _records
+from ._origin import Origin
 from ._references import warned
 from ._session import Json, Request, Session, words
-from .errors import IPFSError
+from .errors import InvalidError, IPFSError, NotFoundError
 
 
 class AsyncRegistry:
@@ -32,43 +32,63 @@ class AsyncRegistry:
         aliases: Sequence[str] = (),
         hidden: bool = False,
         wait: bool = True,
+        ignore: Sequence[str] = (),
+        chunker: str | None = None,
+        force: bool = False,
     ) -> Json:
-        """Makes a local folder or file, or stored content, the next version, once it has its copies. Symbolic links are followed."""
+        """Makes a local folder or file, or stored content, the next version, once it has its copies. Symbolic links are followed.
+
+        A folder that lacks the changes of a later version raises `ConflictError`, unless you `force` it. `ignore` has rules as in
+        .gitignore, after those of the folder's .ipfsignore. The name remembers a `chunker`, such as "buzhash".
+        """
         if (path is None) == (cid is None):
             raise ValueError("pass either a local path or cid=")
         numbers = {key: float(value) for key, value in (metrics or {}).items()}
         if not all(map(math.isfinite, numbers.values())):
             raise ValueError(f"metrics are finite numbers: {numbers}")
 
-        left_out: list[str] = []
-        if path is not None:
-            form = Form(Path(path), hidden, as_data=True, as_folder=True)
-            query = {"pin": False, "roots-only": True, "for-push": True}
-            added = await self._session.call(Request("POST /api/v0/add", query, form=form, repeatable=True))
-            cid = added["Hash"]
-            left_out = sorted(form.left_out)
-
         version: Json = {"name": name, "message": message, "metrics": numbers, "params": _records.texts(params)}
         version |= {"sources": words(sources), "aliases": words(aliases)}
+        if chunker:
+            version["chunker"] = chunker
         body: Json = {"kind": self._kind, "content": cid, "version": version}
         if not wait:
             body["no_wait"] = True
-        pushed = await self._session.call(Request("POST /api/v2/registry/push", body=body, unlimited=True))
 
-        if left_out:
-            pushed.setdefault("warnings", []).append(hidden_files_warning(left_out))
-        return warned(pushed)
+        if path is None:
+            return warned(await _push.commit(self._session, body, {}))
+        rules = [ignore] if isinstance(ignore, str) else ignore
+        return warned(await _push.local_path(self._session, body, Path(path), hidden=hidden, ignore=rules, force=force))
 
     async def get(self, reference: str) -> Json:
         """One version, with the `cid` of its files."""
         return await self._call(Request("GET /api/v2/registry/version", {"kind": self._kind, "arg": reference}))
 
     async def pull(self, reference: str, to: str | os.PathLike[str] | None = None) -> Path:
-        """Writes a version's files to a new or empty folder, by default in the user's cache, and returns that folder."""
-        version = await self.get(reference)
+        """Writes a version, or its folder `NAME@VERSION/PATH`, to a new or empty folder, by default in the user's cache, and returns that.
+
+        The folder remembers the version for its next push.
+        """
+        version, part = await self._locate(reference)
         if to is None:
-            return await _pull.into_cache(self._session, version)
-        return await _pull.into_folder(self._session, version, Path(to).expanduser().resolve())
+            folder = await _pull.into_cache(self._session, version, part)
+        else:
+            folder = await _pull.into_folder(self._session, version, part, Path(to).expanduser().resolve())
+
+        await self._session.io.offload(lambda: Origin(folder, is_new=True).save(version, path=part))
+        return folder
+
+    async def _locate(self, reference: str) -> tuple[Json, str]:
+        """The version that a reference begins with, and the path after it."""
+        try:
+            return await self.get(reference), ""
+        except (NotFoundError, InvalidError):
+            if "/" not in reference:
+                raise
+
+        text = f"{self._kind}:{reference.removeprefix(f'{self._kind}:')}"
+        located = await self._session.call(Request("GET /api/v2/registry/locate", {"arg": text}))
+        return warned(located["version"]), located["path"]
 
     async def ls(self) -> list[Json]:
         """The latest version of each name."""

@@ -290,8 +290,8 @@ async fn status(
     client.get_json("/api/v1/cluster/pins/status", &query).await
 }
 
-/// The status of the pin of this CID, or else of its version 0, which `--cid-base` prints as
-/// version 1.
+/// The status of the pin of this CID, or else of its version 0, which daemons of earlier
+/// releases do not try by themselves.
 async fn find(
     client: &Client,
     cid: &str,

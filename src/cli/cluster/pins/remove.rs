@@ -97,11 +97,7 @@ pub async fn run(
     let mut effects = Vec::new();
 
     let removing = async {
-        let lookups = stream::iter(&cids).map(async |cid| match context.common.cid_base {
-            Some(_) => (cid, find(client, cid, Some(0)).await),
-            // Otherwise a repeated command could remove the pin of the other version.
-            None => (cid, status(client, cid, Some(0)).await),
-        });
+        let lookups = stream::iter(&cids).map(async |cid| (cid, find(client, cid, Some(0)).await));
         let mut answers = lookups.buffered(CONCURRENT_STATUS);
         while let Some((cid, answer)) = answers.next().await {
             sent.push(answer.as_ref().map_or(cid, |pin| &pin.cid).clone());

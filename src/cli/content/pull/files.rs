@@ -1,217 +1,203 @@
-//! The bytes of an update's files: comparing them with a CID, and fetching the chunks that no local
-//! file has.
+//! Fills one large file. It fetches only the chunks that neither an earlier attempt nor the file
+//! that it replaces has.
 
-use std::{cell::Cell, fs::File, io, ops::Range, os::unix::fs::FileExt, path::PathBuf};
+use std::{collections::HashMap, fs::File, ops::Range, os::unix::fs::FileExt, path::PathBuf};
 
 use bytes::Bytes;
 
-use super::{blocking, record::Item};
+use super::{
+    Pull,
+    compare::{chunks, local_chunk, read},
+};
 use crate::{
-    base::{Cid, Codec, MAX_BLOCK_BYTES, cid},
-    cli::{Failure, output::progress::Progress, upload::failure},
-    content::set_attributes,
-    dag::{
-        ImportParams, Layout,
-        file::{TreeBuilder, leaf, leaf_with},
-        unixfs::Attributes,
-    },
-    http::{
-        Client,
-        rest::entries::{EntryReply, EntrySelection},
-    },
+    cli::{Failure, upload::failure},
+    dag::{Chunking, chunk::Chunker},
+    http::{ClientError, rest::entries::EntryReply},
 };
 
-/// Whether `file`, which has the item's size, also has its content. The content is downloaded for
-/// comparison only if hashing the file does not give the item's CID.
-pub async fn has_content(
-    client: &Client,
-    address: &str,
-    item: &Item,
+const READ_BYTES: u64 = 4 << 20;
+/// How many chunks of the right size are hashed in the search for one that has moved.
+const MAX_CANDIDATES: usize = 8;
+
+/// A local file that may have chunks of the new one.
+struct Earlier {
     file: File,
-) -> Result<bool, Failure> {
-    let cid = cid::parse(&item.node.cid)?;
-    let params = if cid.version() == ::cid::Version::V0 {
-        ImportParams::default()
-    } else {
-        ImportParams::v1_2025()
-    };
-    if hash(&file, item.node.size, &params, &item.attributes()).await == Some(cid) {
-        return Ok(true);
-    }
+    /// The chunker of the new file, if it cuts by content.
+    chunking: Option<Chunking>,
+    /// The ascending offsets of its chunks by their size. Only a miss fills it.
+    offsets: Option<HashMap<u64, Vec<u64>>>,
+    /// How far the last chunk that was found lies behind its place in the new file.
+    shift: i64,
+}
 
-    let mut reply = client.cat(address, 0, None).await?;
-    let mut offset = 0;
-    while let Some(piece) = reply.next().await? {
-        if read(&file, offset, piece.len() as u64).as_ref() != Some(&piece) {
-            return Ok(false);
+impl Earlier {
+    /// The bytes of the new file's chunk at `offset`, from wherever this file has them.
+    async fn find(&mut self, offset: u64, chunk: &EntryReply) -> Option<Bytes> {
+        let expected = offset.saturating_add_signed(self.shift);
+        if let Some(bytes) = local_chunk(&self.file, expected, chunk) {
+            return Some(bytes);
         }
-        offset += piece.len() as u64;
+
+        if self.offsets.is_none() {
+            self.offsets = Some(offsets_by_size(&self.file, self.chunking?).await);
+        }
+        let offsets = self.offsets.as_ref()?.get(&chunk.size)?;
+        let nearest = offsets.partition_point(|found| *found < expected);
+        let first = nearest.saturating_sub(MAX_CANDIDATES / 2);
+
+        for found in offsets[first..].iter().take(MAX_CANDIDATES) {
+            if let Some(bytes) = local_chunk(&self.file, *found, chunk) {
+                self.shift = found.wrapping_sub(offset) as i64;
+                return Some(bytes);
+            }
+        }
+        None
     }
-    Ok(offset == item.node.size)
 }
 
-/// The CID that `add` gives a file, with chunks of a fixed size.
-async fn hash(
-    file: &File,
-    size: u64,
-    params: &ImportParams,
-    attributes: &Attributes,
-) -> Option<Cid> {
-    let step = params.chunker.max_bytes();
-    if size <= step as u64 {
+/// Cuts a file into chunks without hashing them.
+async fn offsets_by_size(file: &File, chunking: Chunking) -> HashMap<u64, Vec<u64>> {
+    let size = file.metadata().map_or(0, |metadata| metadata.len());
+    let mut chunker = Chunker::new(chunking);
+    let mut offsets: HashMap<u64, Vec<u64>> = HashMap::new();
+    let mut end = 0;
+    let mut note = |chunk: Bytes| {
+        offsets.entry(chunk.len() as u64).or_default().push(end);
+        end += chunk.len() as u64;
+    };
+
+    for offset in (0..size).step_by(READ_BYTES as usize) {
+        let Some(piece) = read(file, offset, READ_BYTES.min(size - offset)) else {
+            break;
+        };
+        chunker.push(piece);
+        while let Some(chunk) = chunker.next_chunk() {
+            note(chunk);
+        }
         tokio::task::yield_now().await;
-        let (_, root) = leaf_with(params, read(file, 0, size)?, attributes).ok()?;
-        return Some(root.cid);
     }
 
-    let mut tree = TreeBuilder::new(params.clone()).ok()?;
-    for offset in (0..size).step_by(step) {
-        let chunk = read(file, offset, (size - offset).min(step as u64))?;
-        let (_, link) = leaf(params, chunk).ok()?;
-        tree.push(link).ok()?;
-
-        // Yield, so that a signal can stop the command.
-        tokio::task::yield_now().await;
+    if let Some(last) = chunker.finish() {
+        note(last);
     }
-
-    let (_, root) = tree.finish(attributes).ok()?;
-    Some(root.cid)
+    offsets
 }
 
-fn read(file: &File, offset: u64, length: u64) -> Option<Bytes> {
-    let mut bytes = vec![0; length as usize];
-    file.read_exact_at(&mut bytes, offset).ok()?;
-    Some(bytes.into())
-}
-
-/// The bytes at an offset of a file, if they hash to the chunk's CID.
-fn local_chunk(file: &File, offset: u64, chunk: &EntryReply) -> Option<Bytes> {
-    if chunk.size > MAX_BLOCK_BYTES as u64 {
+/// The chunker that has cut these chunks, if it cuts by content. A version names none if the
+/// node's settings have chosen it.
+fn chunking_of(chunks: &[EntryReply], named: Option<&str>) -> Option<Chunking> {
+    let (_, full) = chunks.split_last()?;
+    if full.iter().all(|chunk| chunk.size == full[0].size) && named.is_none() {
         return None;
     }
 
-    let bytes = read(file, offset, chunk.size)?;
-    let cid = cid::parse(&chunk.cid).ok()?;
-    let hash = cid::admit(&cid).ok()?;
-    let raw_leaves = Codec::from(cid.codec()) == Codec::Raw;
-
-    let is_equal = [Layout::Balanced, Layout::Trickle]
-        .into_iter()
-        .any(|layout| {
-            let params = ImportParams {
-                layout,
-                hash,
-                raw_leaves,
-                cid_version: 1,
-                ..ImportParams::default()
-            };
-            leaf(&params, bytes.clone()).is_ok_and(|(_, link)| link.cid.hash() == cid.hash())
-        });
-    is_equal.then_some(bytes)
-}
-
-/// The bytes of all downloads of an update.
-#[derive(Default)]
-pub struct Totals {
-    written: Cell<u64>,
-    pub fetched: Cell<u64>,
+    match named.map(Chunking::parse) {
+        Some(Ok(Chunking::Size(_))) => None,
+        Some(Ok(chunking)) => Some(chunking),
+        _ => Some(Chunking::Buzhash),
+    }
 }
 
 /// Fills one staged file.
 pub struct Download<'a> {
-    pub client: &'a Client,
-    pub progress: &'a Progress,
-    pub totals: &'a Totals,
+    pub pull: &'a Pull<'a>,
     pub address: String,
     /// The file's final path, for error messages.
     pub path: PathBuf,
-    pub file: File,
+    /// It may have any bytes of an earlier attempt.
+    pub file: &'a File,
 }
 
 impl Download<'_> {
-    /// Writes and syncs the file. Chunks that `base` has at the same offset are copied instead of
-    /// fetched.
-    pub async fn run(self, item: &Item, base: Option<File>) -> Result<(), Failure> {
-        let mut done = 0;
-        if let Some(base) = base {
-            let mut offset = 0u64;
-            for chunk in self.chunks().await? {
-                let end = offset.saturating_add(chunk.size);
-                if let Some(bytes) = local_chunk(&base, offset, &chunk) {
-                    self.fetch(done..offset).await?;
-                    self.write(&bytes, offset)?;
-                    done = end;
-                }
+    /// Writes the file, which then has `size` bytes. `earlier` is a local file that may have some
+    /// of its chunks.
+    pub async fn run(&self, size: u64, earlier: Option<File>) -> Result<(), Failure> {
+        let metadata = self.file.metadata();
+        let staged_bytes = metadata.map_err(|error| failure(&self.path, error))?.len();
 
-                offset = end;
-                tokio::task::yield_now().await;
+        let mut done = 0;
+        if staged_bytes > 0 || earlier.is_some() {
+            done = self.reuse_chunks(staged_bytes, earlier).await?;
+        }
+        self.fetch(done..size).await?;
+
+        if staged_bytes > size {
+            let cut = self.file.set_len(size);
+            cut.map_err(|error| failure(&self.path, error))?;
+        }
+        Ok(())
+    }
+
+    /// Completes the file up to the last chunk that is on this machine, and returns that offset.
+    async fn reuse_chunks(&self, staged_bytes: u64, earlier: Option<File>) -> Result<u64, Failure> {
+        let listing = self
+            .pull
+            .link
+            .call(async |client| chunks(client, &self.address).await);
+        let chunks = listing.await?;
+        let mut earlier = earlier.map(|file| Earlier {
+            file,
+            chunking: chunking_of(&chunks, self.pull.chunker.as_deref()),
+            offsets: None,
+            shift: 0,
+        });
+
+        let mut done = 0;
+        let mut offset = 0u64;
+        for chunk in &chunks {
+            let end = offset.saturating_add(chunk.size);
+            if end <= staged_bytes && local_chunk(self.file, offset, chunk).is_some() {
+                self.fetch(done..offset).await?;
+                self.pull.count_reused(chunk.size);
+                done = end;
+            } else if let Some(earlier) = &mut earlier
+                && let Some(bytes) = earlier.find(offset, chunk).await
+            {
+                self.fetch(done..offset).await?;
+                self.write(&bytes, offset)?;
+                self.pull.count_reused(chunk.size);
+                done = end;
+            }
+
+            offset = end;
+            tokio::task::yield_now().await;
+        }
+        Ok(done)
+    }
+
+    /// Fetches a range, and continues at its offset when the connection breaks.
+    async fn fetch(&self, mut range: Range<u64>) -> Result<(), Failure> {
+        while !range.is_empty() {
+            if let Err(error) = self.fetch_once(&mut range).await {
+                self.pull.link.recover(error).await?;
             }
         }
-        self.fetch(done..item.node.size).await?;
-
-        let Download { file, path, .. } = self;
-        let attributes = item.attributes();
-        blocking(move || {
-            let set = set_attributes(&file, &attributes).map_err(io::Error::from);
-            set.and_then(|()| file.sync_all())
-                .map_err(|error| failure(&path, error))
-        })
-        .await
+        Ok(())
     }
 
-    /// Lists the file's chunks. The list is read in full first, because the node closes a reply
-    /// that is read too slowly.
-    async fn chunks(&self) -> Result<Vec<EntryReply>, Failure> {
-        /// Further chunks of a file are always fetched.
-        const MAX_CHUNKS: usize = 1_000_000;
+    async fn fetch_once(&self, range: &mut Range<u64>) -> Result<(), ClientError> {
+        let length = Some(range.end - range.start);
+        let client = &self.pull.link.client;
+        let mut reply = client.cat(&self.address, range.start, length).await?;
 
-        let mut lines = self
-            .client
-            .entry_lines(&self.address, EntrySelection::Chunks)
-            .await?;
-        let mut chunks = Vec::new();
-        while chunks.len() < MAX_CHUNKS
-            && let Some(chunk) = lines.next().await?
-        {
-            chunks.push(chunk);
+        while let Some(mut piece) = reply.next().await? {
+            piece.truncate((range.end - range.start) as usize);
+            self.write(&piece, range.start)?;
+            self.pull.count_fetched(piece.len() as u64);
+            range.start += piece.len() as u64;
         }
-        Ok(chunks)
-    }
 
-    async fn fetch(&self, range: Range<u64>) -> Result<(), Failure> {
         if range.is_empty() {
             return Ok(());
         }
-
-        let length = range.end - range.start;
-        let mut reply = self
-            .client
-            .cat(&self.address, range.start, Some(length))
-            .await?;
-        let mut offset = range.start;
-        while let Some(piece) = reply.next().await? {
-            self.write(&piece, offset)?;
-            offset += piece.len() as u64;
-        }
-
-        if offset != range.end {
-            return Err(failure(
-                &self.path,
-                format!("the node sent {} of {length} bytes", offset - range.start),
-            ));
-        }
-        self.totals.fetched.update(|bytes| bytes + length);
-        Ok(())
+        Err(ClientError::Malformed {
+            reason: format!("{} ended at byte {}", self.address, range.start),
+        })
     }
 
-    fn write(&self, bytes: &[u8], offset: u64) -> Result<(), Failure> {
+    fn write(&self, bytes: &[u8], offset: u64) -> Result<(), ClientError> {
         self.file
             .write_all_at(bytes, offset)
-            .map_err(|error| failure(&self.path, error))?;
-        self.totals
-            .written
-            .update(|written| written + bytes.len() as u64);
-        self.progress.bytes(self.totals.written.get());
-        Ok(())
+            .map_err(|error| ClientError::file(&self.path, &error))
     }
 }

@@ -3,10 +3,12 @@
 
 use std::{
     collections::BTreeMap,
-    ffi::OsStr,
     fs::{self, File, TryLockError},
     io,
-    os::unix::ffi::{OsStrExt, OsStringExt},
+    os::unix::{
+        ffi::{OsStrExt, OsStringExt},
+        fs::{MetadataExt, PermissionsExt},
+    },
     path::{Path, PathBuf},
 };
 
@@ -20,13 +22,13 @@ use super::record::{Item, Stamp, join, split};
 use crate::{
     cli::{Failure, upload::failure},
     content::{set_attributes, timestamps},
-    http::rest::entries::unescape,
+    http::{client::origin, rest::entries::unescape},
     store::remove_tree,
 };
 
 /// The staging folder, which holds the new files until all are complete. It is inside the target
 /// folder, because that may be a mount point.
-pub const STAGING: &[u8] = b".ipfs-kit-update.part";
+pub const STAGING: &[u8] = origin::STAGING.as_bytes();
 const NO_LINK: OFlags = OFlags::NOFOLLOW
     .union(OFlags::CLOEXEC)
     .union(OFlags::NONBLOCK);
@@ -34,7 +36,7 @@ const NO_LINK: OFlags = OFlags::NOFOLLOW
 /// The kind of entry that a scan found at a path.
 #[derive(PartialEq, Eq)]
 pub enum DiskEntry {
-    File(Stamp),
+    File { stamp: Stamp, mode: u32 },
     Folder,
     Link(Vec<u8>),
     Other,
@@ -43,31 +45,38 @@ pub enum DiskEntry {
 /// The entries on disk, by path relative to the folder.
 pub type Scan = BTreeMap<Bytes, DiskEntry>;
 
-/// The target folder, locked against other updates. Dropping it removes the staging folder.
+/// The target folder, or a staging folder.
 pub struct Folder {
-    path: PathBuf,
+    pub path: PathBuf,
     root: File,
-    is_staging: bool,
 }
 
 impl Folder {
+    /// Opens the folder, and locks it against other pulls.
     pub fn lock(path: &Path) -> Result<Folder, Failure> {
-        let root = rfs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
-        let root = File::from(root.map_err(|error| failure(path, error))?);
+        let folder = Folder::unlocked(path)?;
 
         // Other errors are ignored, because NFS cannot lock folders.
-        if let Err(TryLockError::WouldBlock) = root.try_lock() {
+        if let Err(TryLockError::WouldBlock) = folder.root.try_lock() {
             return Err(failure(path, "another pull is updating this folder"));
         }
+        Ok(folder)
+    }
+
+    pub fn unlocked(path: &Path) -> Result<Folder, Failure> {
+        let root = rfs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         Ok(Folder {
             path: path.to_owned(),
-            root,
-            is_staging: false,
+            root: File::from(root.map_err(|error| failure(path, error))?),
         })
     }
 
+    pub fn is_empty(&self) -> bool {
+        fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_none())
+    }
+
     pub fn full_path(&self, path: &[u8]) -> PathBuf {
-        self.path.join(OsStr::from_bytes(path))
+        super::below(&self.path, path)
     }
 
     /// The entries of the folder, and of the subfolders that `enters` accepts.
@@ -96,15 +105,20 @@ impl Folder {
         Ok(scan)
     }
 
-    /// Removes the leftovers of a killed update, and creates a new staging folder if one is needed.
-    pub fn begin_staging(&mut self, is_needed: bool) -> Result<(), Failure> {
-        self.remove_staging()?;
-        self.is_staging = is_needed;
-        if is_needed {
-            self.make_folder(STAGING)
-        } else {
-            Ok(())
+    /// Creates the staging folder, unless an interrupted pull has left it. Only its owner may enter
+    /// it, as the files in it do not have their modes yet.
+    pub fn make_staging(&self) -> Result<PathBuf, Failure> {
+        let full_path = self.full_path(STAGING);
+        if !full_path
+            .symlink_metadata()
+            .is_ok_and(|found| found.is_dir())
+        {
+            self.remove_staging()?;
+            self.in_parent(STAGING, |parent, name| {
+                rfs::mkdirat(parent, name, Mode::RWXU)
+            })?;
         }
+        Ok(full_path)
     }
 
     pub fn remove_staging(&self) -> Result<(), Failure> {
@@ -123,12 +137,30 @@ impl Folder {
             .map_err(|error| failure(&self.full_path(path), error))
     }
 
-    pub fn create(&self, path: &[u8]) -> Result<File, Failure> {
-        let flags = NO_LINK | OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
-        self.in_parent(path, |parent, name| {
-            rfs::openat(parent, name, flags, Mode::from_raw_mode(0o666))
-        })
-        .map(File::from)
+    /// Opens or creates a file without changing its bytes.
+    pub fn open_to_write(&self, path: &[u8]) -> io::Result<File> {
+        let (parent, name) = split(path);
+        let flags = NO_LINK | OFlags::CREATE | OFlags::RDWR;
+        let file = rfs::openat(
+            self.descend(parent)?,
+            name,
+            flags,
+            Mode::from_raw_mode(0o666),
+        )?;
+        Ok(file.into())
+    }
+
+    /// Changes the mode of a file or folder, and returns the earlier one.
+    pub fn change_mode(&self, path: &[u8], change: impl Fn(u32) -> u32) -> Result<u32, Failure> {
+        let changing = || -> io::Result<u32> {
+            let file = self.descend(path)?;
+            let mode = file.metadata()?.mode() & 0o7777;
+            if change(mode) != mode {
+                file.set_permissions(fs::Permissions::from_mode(change(mode)))?;
+            }
+            Ok(mode)
+        };
+        changing().map_err(|error| failure(&self.full_path(path), error))
     }
 
     pub fn make_folder(&self, path: &[u8]) -> Result<(), Failure> {
@@ -157,15 +189,15 @@ impl Folder {
         self.in_parent(path, |parent, name| rfs::unlinkat(parent, name, flags))
     }
 
-    /// Moves a staged file or link to its path, and returns its stamp there.
-    pub fn place(&self, staged: &[u8], path: &[u8], replaces: bool) -> Result<Stamp, Failure> {
-        let staging = self.open(STAGING)?;
+    /// Moves a staged entry to the same path in this folder, and returns its stamp there.
+    pub fn place(&self, staging: &Folder, path: &[u8], replaces: bool) -> Result<Stamp, Failure> {
+        let staged_parent = staging.open(split(path).0)?;
         self.in_parent(path, |parent, name| {
             // On a case-insensitive file system, the name may exist in another case.
             if !replaces && rfs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
                 return Err(Errno::EXIST);
             }
-            rfs::renameat(&staging, split(staged).1, parent, name)
+            rfs::renameat(&staged_parent, name, parent, name)
         })?;
         self.stamp(path)
     }
@@ -224,17 +256,15 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if self.is_staging {
-            let _ = self.remove_staging();
-        }
-    }
-}
-
 fn inspect(entry: &fs::DirEntry) -> io::Result<DiskEntry> {
     Ok(match entry.file_type()? {
-        kind if kind.is_file() => DiskEntry::File(Stamp::of(&entry.metadata()?)),
+        kind if kind.is_file() => {
+            let metadata = entry.metadata()?;
+            DiskEntry::File {
+                stamp: Stamp::of(&metadata),
+                mode: metadata.mode() & 0o777,
+            }
+        }
         kind if kind.is_dir() => DiskEntry::Folder,
         kind if kind.is_symlink() => {
             DiskEntry::Link(fs::read_link(entry.path())?.into_os_string().into_vec())

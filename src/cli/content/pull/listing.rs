@@ -1,32 +1,34 @@
 //! Lists a version, and asks the node only about what differs from the known items.
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use super::{
     CONCURRENT_REQUESTS,
+    link::Link,
     record::{Item, Items, MAX_ITEMS, join},
 };
 use crate::{
     cli::Failure,
     content::MAX_DEPTH,
     dag::dir::check_name,
-    http::{
-        Client,
-        rest::entries::{EntryReply, EntrySelection, EntryType, MAX_CIDS, unescape},
-    },
+    http::rest::entries::{EntryReply, EntrySelection, EntryType, MAX_CIDS, unescape},
 };
+
+/// Each changed folder costs two round trips. This many connections stay open between requests.
+const CONCURRENT_FOLDERS: usize = 32;
 
 type Nodes = Vec<(Bytes, EntryReply)>;
 
-/// All items of the folder `root`. A known file without a CID is taken to be the version's.
-pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, Failure> {
-    let top = client.entry(root).await?;
+/// All items of the folder `top` at `root`. A known file without a CID is taken to be the version's.
+pub async fn read(
+    link: &Link,
+    root: &str,
+    top: EntryReply,
+    known: &Items,
+) -> Result<Items, Failure> {
     if top.kind != EntryType::Directory {
-        return Err(Failure::new(
-            "`--update` needs a folder, but this version is a single file; pull it without \
-             `--update`",
-        ));
+        return Err(Failure::new(format!("{root} is not a folder")));
     }
 
     let mut items = Items::new();
@@ -34,8 +36,8 @@ pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, F
     for _ in 0..=MAX_DEPTH {
         let folders = stream::iter(std::mem::take(&mut level));
         let mut listed = folders
-            .map(|(path, node)| entries(client, root, path, node, known))
-            .buffer_unordered(CONCURRENT_REQUESTS);
+            .map(|(path, node)| entries(link, root, path, node, known))
+            .buffer_unordered(CONCURRENT_FOLDERS);
 
         while let Some(nodes) = listed.try_next().await? {
             level.extend(insert(&mut items, nodes, known)?);
@@ -82,7 +84,7 @@ fn insert(items: &mut Items, nodes: Nodes, known: &Items) -> Result<Nodes, Failu
 
 /// Lists one folder, and requests details only for the entries that differ from `known`.
 async fn entries(
-    client: &Client,
+    link: &Link,
     root: &str,
     folder: Bytes,
     node: EntryReply,
@@ -92,7 +94,11 @@ async fn entries(
     let mut nodes = Vec::new();
     let mut unknown = Vec::new();
 
-    for link in client.entries(&address, EntrySelection::Links).await? {
+    let address = &address;
+    let select = |selection: EntrySelection| {
+        link.call(async move |client| client.entries(address, selection.clone()).await)
+    };
+    for link in select(EntrySelection::Links).await? {
         let name = unescape(&link.name);
         check_name(&name)?;
 
@@ -113,9 +119,12 @@ async fn entries(
         }
     }
 
-    for batch in unknown.chunks(MAX_CIDS) {
+    let requests = stream::iter(unknown.chunks(MAX_CIDS)).map(|batch| {
         let (paths, cids): (Vec<Bytes>, Vec<String>) = batch.iter().cloned().unzip();
-        let described = client.entries(&address, EntrySelection::Cids(cids)).await?;
+        select(EntrySelection::Cids(cids)).map_ok(|described| (paths, described))
+    });
+    let mut replies = requests.buffered(CONCURRENT_REQUESTS);
+    while let Some((paths, described)) = replies.try_next().await? {
         if described.len() != paths.len() {
             return Err(Failure::new(format!(
                 "the node did not describe all entries of {address}"

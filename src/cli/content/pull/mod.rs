@@ -1,57 +1,66 @@
 //! `dataset pull` and `model pull` (ADR 56).
 //!
-//! Every pull leaves a [`record`] of what it wrote. An update reads the version's [`listing`],
-//! makes a [`plan`] from both and the disk, gets the changed [`files`] into a staging folder, and
-//! only then changes the [`folder`].
+//! Every pull and push leaves a [`record`] of the folder's files. An update reads the version's
+//! [`listing`], makes a [`plan`] from both and the disk, gets the changed files into [`staging`],
+//! and only then changes the [`folder`]. Requests go through the [`link`], which repeats them.
 
+pub(super) mod compare;
 mod files;
+mod first;
 mod folder;
+mod link;
 mod listing;
 mod plan;
 pub mod record;
+mod staging;
+pub(super) mod status;
 mod update;
 
 use std::{
-    fs::Metadata,
+    cell::Cell,
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
-    sync::Arc,
 };
 
 use clap::Args;
-use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::record::{Item, Items, MAX_ITEMS, Record};
+use self::{folder::STAGING, link::Link, record::Item};
 use super::registry::warn;
 use crate::{
-    base::spawn_blocking,
+    base::{HasKind, Kind, spawn_blocking},
     cli::{
         Context, Failure, json_help,
         node::daemon::Stop,
         output::{
             bytes,
+            printable::printable,
             progress::{Progress, ProgressArg},
         },
     },
-    dag::unixfs::Attributes,
-    http::{Client, client::survey::is_missing_or_empty},
-    registry::{Collection, Version},
+    http::{
+        Client,
+        client::{executables::Executables, origin::Base},
+        rest::entries::{EntryReply, EntryType},
+    },
+    registry::{Collection, Location},
 };
 
 /// Maximum number of concurrent requests to the node.
 const CONCURRENT_REQUESTS: usize = 16;
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<Pulled>("An update stops at local changes, and removes only \
-what a pull wrote.
+#[command(after_help = json_help::<Pulled>("An update keeps local changes, and stops if the \
+version changes the same files. An interrupted pull continues when you repeat it.
 
 Examples:
   ipfs-kit dataset pull pets@1
   ipfs-kit model pull classifier@production -o serving --update"))]
 pub struct PullArgs {
-    /// The version
-    #[arg(value_name = "NAME[@VERSION]")]
+    /// The version, or a file or folder of it
+    #[arg(value_name = "NAME[@VERSION][/PATH]")]
     reference: String,
     /// Target folder; must be new or empty unless --update is given. The default is NAME@NUMBER
     #[arg(short, long, value_name = "PATH")]
@@ -59,6 +68,9 @@ pub struct PullArgs {
     /// Update the folder to this version by writing only the differences
     #[arg(long, requires = "output")]
     update: bool,
+    /// Discard local changes of the version's files
+    #[arg(long, requires = "update")]
+    force: bool,
     #[command(flatten)]
     progress: ProgressArg,
 }
@@ -90,8 +102,66 @@ struct Outcome {
     size: u64,
     written: u64,
     removed: u64,
-    fetched: u64,
     warnings: Vec<String>,
+}
+
+/// A pull in progress.
+struct Pull<'a> {
+    link: Link,
+    base: Base,
+    /// The file or folder that is pulled.
+    top: EntryReply,
+    executables: Executables,
+    chunker: Option<String>,
+    /// The size of the version's blocks, if all of it is pulled.
+    size: Option<u64>,
+    progress: &'a Progress,
+    staged: Cell<u64>,
+    fetched: Cell<u64>,
+}
+
+impl Pull<'_> {
+    /// Counts staged bytes that were on this machine.
+    fn count_reused(&self, bytes: u64) {
+        self.staged.update(|staged| staged + bytes);
+        self.progress.bytes(self.staged.get());
+    }
+
+    /// Counts staged bytes that came from the node.
+    fn count_fetched(&self, bytes: u64) {
+        self.count_streamed(bytes);
+        self.count_reused(bytes);
+    }
+
+    /// Counts bytes from the node whose progress was shown already.
+    fn count_streamed(&self, bytes: u64) {
+        self.fetched.update(|fetched| fetched + bytes);
+        self.link.data_arrived();
+    }
+
+    fn restart_progress(&self, total: u64) {
+        self.staged.set(0);
+        self.progress.expect(total);
+    }
+
+    /// Whether the staged files should stay for the next attempt. After a local error, such as a
+    /// full disk, they should not.
+    fn can_continue(&self, error: &Failure) -> bool {
+        matches!(error, Failure::Stopped) || self.link.has_given_up()
+    }
+
+    /// The error of a pull whose files stay in `partial`.
+    fn interrupted(&self, error: Failure, partial: &Path) -> Failure {
+        let reason = match &error {
+            Failure::Message(text) => text,
+            _ => "stopped",
+        };
+        Failure::new(format!(
+            "{reason}; nothing was changed. Repeat the command to continue with what has arrived, \
+             which is in {}",
+            printable(&partial.display().to_string())
+        ))
+    }
 }
 
 pub async fn run(
@@ -100,120 +170,116 @@ pub async fn run(
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    let query = [("kind", kind.name()), ("arg", args.reference.as_str())];
-    let version: Version = client.get_json("/api/v1/registry/version", &query).await?;
-    warn(context, &version.warnings);
+    let link = Link::new(client, context.timeout())?;
+    let location = link.client.locate_version(kind, &args.reference).await?;
+    warn(context, &location.version.warnings);
 
-    let name = version.name.rsplit('/').next().unwrap_or_default();
-    let out = args
-        .output
-        .unwrap_or_else(|| format!("{name}@{}", version.version).into());
+    let out = args.output.unwrap_or_else(|| default_output(&location));
     let path = out.display().to_string();
-    if !args.update && !is_missing_or_empty(&out) {
+    let is_unused = first::is_unused(&out);
+    if !args.update && !is_unused && !below(&out, STAGING).exists() {
         return Err(Failure::new(format!(
             "{path} exists and is not empty; pass `--update`, or choose another folder with `-o`"
         )));
     }
 
+    let base = Base::of(&location);
+    let root = base.address();
+    let (top, executables) = futures::try_join!(
+        link.call(async |client| client.entry(&root).await),
+        link.call(async |client| client.executables(&base).await),
+    )?;
+
     let mut stop = Stop::listen()?;
     let progress = Progress::new(context, args.progress, "written", 1);
-    let outcome = if args.update && out.exists() {
-        update::run(client, &version.cid, &out, &progress, &mut stop).await?
-    } else {
-        until_stopped(&mut stop, write_all(client, &version, &out, &progress)).await?
+    let version = location.version;
+    let pull = Pull {
+        link,
+        base,
+        top,
+        executables,
+        chunker: version.chunker,
+        size: version.size.filter(|_| location.path.is_empty()),
+        progress: &progress,
+        staged: Cell::new(0),
+        fetched: Cell::new(0),
     };
+    let outcome = match pull.top.kind {
+        EntryType::Directory if is_unused => first::run(&pull, &out, &mut stop).await?,
+        EntryType::Directory => update::run(&pull, &out, args.force, &mut stop).await?,
+        EntryType::File if is_unused => first::single_file(&pull, &out, &mut stop).await?,
+        _ => {
+            return Err(Failure::new(format!(
+                "{}{} is not a folder; pull a single file to a new path, without `--update`",
+                version.reference, location.path
+            )));
+        }
+    };
+    let fetched = pull.fetched.get();
     drop(progress);
+    warn(context, &outcome.warnings);
 
-    let Outcome {
-        size,
-        written,
-        removed,
-        fetched,
-        warnings,
-    } = outcome;
-    let Version {
-        reference,
-        cid,
-        stale,
-        ..
-    } = version;
-    warn(context, &warnings);
-
-    let mut text = format!("{path}: {reference}, {}", bytes(size));
+    let reference = version.reference;
+    let mut text = format!(
+        "{path}: {reference}{}, {}",
+        location.path,
+        bytes(outcome.size)
+    );
     if args.update {
         text += &format!(
-            "; {written} written, {removed} removed, {} fetched",
+            "; {} written, {} removed, {} fetched",
+            outcome.written,
+            outcome.removed,
             bytes(fetched)
         );
     }
-    context.show(
-        &Pulled {
-            reference,
-            cid,
-            path,
-            size,
-            stale,
-            written,
-            removed,
-            fetched,
-            warnings,
-        },
-        || text,
-    )
-}
-
-/// Writes a version into a new or empty folder, in one stream as `get` does.
-async fn write_all(
-    client: &Client,
-    version: &Version,
-    out: &Path,
-    progress: &Progress,
-) -> Result<Outcome, Failure> {
-    let files = Arc::new(Mutex::new(Items::new()));
-    let observed_files = files.clone();
-    let on_file = move |path: &[Vec<u8>], attributes: Attributes, metadata: &Metadata| {
-        let mut files = observed_files.lock();
-        if files.len() <= MAX_ITEMS {
-            files.insert(
-                path.join(&b'/').into(),
-                Item::streamed(attributes, metadata),
-            );
-        }
+    let pulled = Pulled {
+        reference,
+        cid: version.cid,
+        path,
+        size: outcome.size,
+        stale: version.stale,
+        written: outcome.written,
+        removed: outcome.removed,
+        fetched,
+        warnings: outcome.warnings,
     };
-
-    let getting = client.get_observed(&version.cid, out, progress.of(0), Some(Box::new(on_file)));
-    let totals = progress
-        .while_counting(getting, std::future::ready(version.size))
-        .await?;
-    let files = std::mem::take(&mut *files.lock());
-
-    let mut warnings = Vec::new();
-    if totals.directories > 0
-        && let Err(failure) = save_record(client, &version.cid, out, files).await
-    {
-        let reason = failure.text().unwrap_or_default();
-        warnings.push(format!(
-            "the files are complete, but `--update` will not know that a pull wrote them: {reason}"
-        ));
-    }
-    Ok(Outcome {
-        size: totals.bytes,
-        written: totals.files + totals.symlinks,
-        removed: 0,
-        fetched: totals.bytes,
-        warnings,
-    })
+    context.show(&pulled, || text)
 }
 
-async fn save_record(client: &Client, root: &str, out: &Path, files: Items) -> Result<(), Failure> {
-    let mut record = Record::new(out)?;
-    record.items = listing::read(client, root, &files).await?;
-    for (path, item) in &mut record.items {
-        item.stamp = files.get(path).and_then(|file| file.stamp);
-        item.is_written = true;
+/// `NAME@NUMBER`, or the last name of the path within the version.
+fn default_output(Location { version, path }: &Location) -> PathBuf {
+    match path.rsplit_once('/') {
+        Some((_, name)) => name.into(),
+        None => {
+            let name = version.name.rsplit('/').next().unwrap_or_default();
+            format!("{name}@{}", version.version).into()
+        }
     }
+}
 
-    record.finish().await
+fn below(folder: &Path, path: &[u8]) -> PathBuf {
+    folder.join(OsStr::from_bytes(path))
+}
+
+fn file_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> u64 {
+    items
+        .filter(|item| item.is_file())
+        .map(|item| item.node.size)
+        .fold(0, u64::saturating_add)
+}
+
+/// Whether the registry no longer has a folder's version.
+async fn is_removed(link: &Link, base: &Base) -> Result<bool, Failure> {
+    let (kind, name) = base.name().split_once(':').unwrap_or_default();
+    let kind = kind.parse()?;
+    let reference = format!("{name}@{}", base.id);
+
+    let look_up = async |client: &Client| match client.locate_version(kind, &reference).await {
+        Err(error) if error.kind() == Kind::NotFound => Ok(true),
+        found => found.map(|_| false),
+    };
+    Ok(link.call(look_up).await?)
 }
 
 async fn until_stopped<T>(

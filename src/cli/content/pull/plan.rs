@@ -1,36 +1,46 @@
 //! Plans an update by comparing the record, the disk and the version. Nothing here changes the
 //! folder.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::{
-    blocking,
-    files::has_content,
+    Pull, blocking,
+    compare::has_content,
     folder::{DiskEntry, Folder, Scan},
     record::{Item, Items, Record, split},
 };
 use crate::{
-    base::platform::{self, WriteBack},
+    base::{
+        OrderBy,
+        platform::{self, WriteBack},
+    },
     cli::Failure,
     content::local::write_back,
     http::{
-        Client,
+        client::executables::is_executable,
         rest::entries::{EntryType, unescape},
     },
 };
+
+/// The endings of the files in which SQLite and DuckDB keep changes of the database beside them.
+const JOURNAL_ENDINGS: [&[u8]; 3] = [b"-wal", b"-journal", b".wal"];
 
 /// The paths that an update affects. In each list, a folder's entries come before the folder.
 #[derive(Default)]
 pub struct Plan {
     pub remove: Vec<Bytes>,
     pub write: Vec<Bytes>,
-    /// Local changes, which stop the update.
+    /// The files whose run bit is to be set or cleared: staged ones, and those that stay.
+    pub run_bits: BTreeMap<Bytes, bool>,
+    /// Local changes of paths that the version does not change, which stay.
+    pub edited: Vec<Bytes>,
+    /// Local changes of paths that the version changes too, which stop the update.
     pub conflicts: Vec<Bytes>,
-    /// Paths that are left alone: they are not in the version, and no pull wrote them.
+    /// Paths that are left alone: neither version has them.
     pub kept: Vec<Bytes>,
-    /// Paths that the user deleted after a pull, and that are written again.
+    /// Files that the user has deleted, and that are written again.
     pub restored: Vec<Bytes>,
 }
 
@@ -45,11 +55,15 @@ pub fn recover(record: &mut Record, folder: &Folder) -> Result<(), Failure> {
         folder.scan(&|path| pending.contains_key(path) || record.items.contains_key(path))?;
     for (path, item) in pending {
         let is_placed = match scan.get(&path) {
-            Some(DiskEntry::File(found)) => {
-                item.stamp.is_some_and(|stamp| stamp.inode == found.inode)
+            Some(DiskEntry::File { stamp, .. }) => {
+                item.stamp.is_some_and(|staged| staged.inode == stamp.inode)
             }
             Some(found) => is_untouched(found, &item),
-            None => false,
+            None => {
+                // The update may have removed it, so it must not count as deleted by the user.
+                record.items.remove(&path);
+                false
+            }
         };
         if is_placed {
             record.items.insert(path, item);
@@ -88,8 +102,11 @@ impl Trust {
 }
 
 pub struct Planner<'a> {
-    pub client: &'a Client,
-    pub root: &'a str,
+    pub pull: &'a Pull<'a>,
+    /// Whether local changes of the version's files are discarded.
+    pub force: bool,
+    /// False if what differs from the record may not be a local change.
+    pub keeps_edits: bool,
     pub folder: &'a Folder,
     pub scan: &'a Scan,
     pub pulled: &'a Items,
@@ -97,60 +114,142 @@ pub struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Plans the update, and fills in `stamp` and `is_written` of the `wanted` items that are
-    /// already in place.
+    /// Plans the update, and fills in the `stamp` of the `wanted` items that are already in place.
     pub async fn plan(&self, wanted: &mut Items) -> Result<Plan, Failure> {
         let untracked = self.write_back(wanted).await?;
+        let changed = self.changed_paths(wanted);
 
         let mut plan = Plan::default();
         // Folders that cannot be removed, because one of their entries is kept.
         let mut occupied = BTreeSet::new();
+        // Folders that are needed, because one of their entries is written.
+        let mut needed = BTreeSet::new();
         let paths: BTreeSet<Bytes> = self.scan.keys().chain(wanted.keys()).cloned().collect();
 
         for path in paths.into_iter().rev() {
+            let parent = path.slice(..split(&path).0.len());
             let old = self.pulled.get(&path);
             let Some(found) = self.scan.get(&path) else {
-                if old.is_some() {
+                let new = &wanted[&path];
+                if self.keeps_edits
+                    && !self.force
+                    && is_same(old, Some(new))
+                    && !needed.contains(&path)
+                {
+                    plan.edited.push(path);
+                    continue;
+                }
+
+                if !self.force && old.is_some() && !new.is_folder() {
                     plan.restored.push(path.clone());
                 }
+                plan.run_bits.extend(self.run_bit(&path, None, new));
+                needed.insert(parent);
                 plan.write.push(path);
                 continue;
             };
 
             let is_clean = self.is_clean(&path, found, old).await?;
-            let is_written = old.is_some_and(|old| old.is_written);
+            let may_go = (is_clean || self.force) && !occupied.contains(&path);
             let Some(new) = wanted.get_mut(&path) else {
-                if is_written && !is_clean {
-                    plan.conflicts.push(path);
-                } else if is_written && !occupied.contains(&path) {
+                let is_of_version = old.is_some_and(|old| old.is_written);
+                if is_of_version && may_go {
                     plan.remove.push(path);
+                } else if is_of_version && !is_clean {
+                    plan.conflicts.push(path);
                 } else {
-                    occupied.insert(Bytes::copy_from_slice(split(&path).0));
-                    plan.kept.push(path);
+                    occupied.insert(parent);
+                    plan.kept.extend((!is_of_version).then_some(path));
                 }
                 continue;
             };
 
-            if self
-                .is_current(&path, found, old.filter(|_| is_clean), new)
-                .await?
-            {
-                new.is_written = is_written;
+            let clean = old.filter(|_| is_clean);
+            if self.is_current(&path, found, clean, new).await? {
                 new.stamp = match found {
-                    DiskEntry::File(stamp) if !untracked.contains(&path) => Some(*stamp),
+                    DiskEntry::File { stamp, .. } if !untracked.contains(&path) => Some(*stamp),
                     _ => None,
                 };
-            } else if !is_clean || occupied.contains(&path) {
-                plan.conflicts.push(path);
-            } else {
+                plan.run_bits.extend(self.run_bit(&path, Some(found), new));
+            } else if may_go {
                 // A rename replaces a file by a file, but cannot replace or create a folder.
                 if *found == DiskEntry::Folder || new.is_folder() {
                     plan.remove.push(path.clone());
                 }
+                plan.run_bits.extend(self.run_bit(&path, Some(found), new));
                 plan.write.push(path);
+            } else if self.force || !self.keeps_edits || changed.contains(&path[..]) {
+                plan.conflicts.push(path);
+            } else {
+                plan.run_bits.extend(self.run_bit(&path, Some(found), new));
+                plan.edited.push(path);
             }
         }
+
+        plan.conflicts.extend(self.journals(&plan));
+        plan.conflicts.order_by(|a, b| b.cmp(a));
         Ok(plan)
+    }
+
+    /// The paths at which, or below which, the version differs from the folder's.
+    fn changed_paths(&self, wanted: &Items) -> BTreeSet<Bytes> {
+        let mut changed = BTreeSet::new();
+        for path in self.pulled.keys().chain(wanted.keys()) {
+            if is_same(self.pulled.get(path), wanted.get(path)) {
+                continue;
+            }
+
+            let mut path = path.clone();
+            while changed.insert(path.clone()) {
+                path.truncate(split(&path).0.len());
+            }
+        }
+        changed
+    }
+
+    /// The run bit of a file, if the one on disk is not right. A local change of it stays.
+    fn run_bit(
+        &self,
+        path: &Bytes,
+        found: Option<&DiskEntry>,
+        new: &Item,
+    ) -> Option<(Bytes, bool)> {
+        let local = match found {
+            Some(DiskEntry::File { mode, .. }) => Some(is_executable(*mode)),
+            _ => None,
+        };
+        let is_edited = |local: &bool| match self.pulled.get(path) {
+            Some(old) => old.has_other_run_bit(*local),
+            None => *local,
+        };
+
+        let kept = local.filter(|local| !self.force && is_edited(local));
+        let is_set = kept.unwrap_or(new.is_executable);
+        let is_needed =
+            new.is_file() && new.node.mode.is_none() && is_set != local.unwrap_or(false);
+        is_needed.then(|| (path.clone(), is_set))
+    }
+
+    /// The journals with local changes of databases that the plan replaces or removes. The database
+    /// would apply them to the new file.
+    fn journals(&self, plan: &Plan) -> Vec<Bytes> {
+        let mut journals = Vec::new();
+        for journal in plan.kept.iter().chain(&plan.edited) {
+            let mut endings = JOURNAL_ENDINGS.iter();
+            let Some(database) = endings.find_map(|ending| journal.strip_suffix(*ending)) else {
+                continue;
+            };
+
+            // The lists are in descending order.
+            let has = |paths: &[Bytes]| paths.binary_search_by(|path| database.cmp(path)).is_ok();
+            let found = self.scan.get(journal);
+            if matches!(found, Some(DiskEntry::File { stamp, .. }) if stamp.size > 0)
+                && (has(&plan.write) || has(&plan.remove))
+            {
+                journals.push(journal.clone());
+            }
+        }
+        journals
     }
 
     /// Writes back the files whose stamps may be recorded after a comparison of their content.
@@ -198,11 +297,9 @@ impl Planner<'_> {
 
         // The old version may be gone, so the network is not searched for it.
         let file = self.folder.open(path)?;
-        Ok(
-            has_content(&self.client.clone().offline(), &old.node.cid, old, file)
-                .await
-                .unwrap_or(self.trust == Trust::Fallback && is_untouched(found, old)),
-        )
+        let client = self.pull.link.client.clone().offline();
+        let is_equal = has_content(&client, &old.node.cid, old, &file).await;
+        Ok(is_equal.unwrap_or(self.trust == Trust::Fallback && is_untouched(found, old)))
     }
 
     /// Whether the entry on disk already matches the version's item `new`. `clean` is the recorded
@@ -217,23 +314,27 @@ impl Planner<'_> {
         match clean {
             Some(old) if !new.is_folder() => Ok(old.node.cid == new.node.cid),
             _ if has_size(found, new) => {
-                has_content(
-                    self.client,
-                    &new.node.address(self.root, path),
-                    new,
-                    self.folder.open(path)?,
-                )
-                .await
+                let address = new.node.address(&self.pull.base.address(), path);
+                let file = self.folder.open(path)?;
+                let comparing = async |client: &_| has_content(client, &address, new, &file).await;
+                Ok(self.pull.link.call(comparing).await?)
             }
             _ => Ok(is_untouched(found, new)),
         }
     }
 }
 
+/// Whether two versions have the same entry, apart from the entries of a folder.
+fn is_same(old: Option<&Item>, new: Option<&Item>) -> bool {
+    old.zip(new).is_some_and(|(old, new)| {
+        old.node.kind == new.node.kind && (new.is_folder() || old.node.cid == new.node.cid)
+    })
+}
+
 /// Whether the entry on disk matches the item, judged without reading file content.
 fn is_untouched(found: &DiskEntry, item: &Item) -> bool {
     match (found, item.node.kind) {
-        (DiskEntry::File(stamp), EntryType::File) => item.stamp == Some(*stamp),
+        (DiskEntry::File { stamp, .. }, EntryType::File) => item.stamp == Some(*stamp),
         (DiskEntry::Link(target), EntryType::Symlink) => *target == unescape(&item.node.target),
         (DiskEntry::Folder, EntryType::Directory) => true,
         _ => false,
@@ -242,5 +343,5 @@ fn is_untouched(found: &DiskEntry, item: &Item) -> bool {
 
 fn has_size(found: &DiskEntry, item: &Item) -> bool {
     item.node.kind == EntryType::File
-        && matches!(found, DiskEntry::File(stamp) if stamp.size == item.node.size)
+        && matches!(found, DiskEntry::File { stamp, .. } if stamp.size == item.node.size)
 }

@@ -1,5 +1,6 @@
-//! The record of what pulls have written into a folder. It is stored in the user's cache, so that
-//! the folder contains only the version's files. Jobs keep records of their results in the same form.
+//! The record of the files that a folder had at its last pull or push. It is stored in the user's
+//! cache, so that the folder contains only the version's files. Jobs keep records of their results
+//! in the same form.
 
 use std::{
     collections::BTreeMap,
@@ -16,14 +17,23 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::{link::Link, listing};
 use crate::{
     base::time,
     cli::{
         Failure,
         upload::{cache_folder, failure},
     },
+    content::local::{self, ListedFile},
     dag::unixfs::Attributes,
-    http::rest::entries::{EntryReply, EntryType},
+    http::{
+        client::{
+            executables::{Executables, is_executable},
+            origin::{Base, ORPHAN_SECONDS},
+        },
+        rest::entries::{EntryReply, EntryType},
+    },
+    registry::Version,
 };
 
 /// Maximum number of files, links and folders in a version that can be updated: all are held in
@@ -35,8 +45,6 @@ const PULLS: &str = "pulls";
 const CLOCK_TICK: Duration = Duration::from_millis(10);
 /// The timestamp resolution of file systems that store whole seconds.
 const COARSE_TICK_SECONDS: i64 = 2;
-/// The age at which the record of a missing folder is removed. Its disk may only be unplugged.
-const ORPHAN_SECONDS: i64 = 90 * 24 * 3600;
 
 /// Items by path relative to the folder, whose own path is empty. A folder sorts before its
 /// entries.
@@ -48,8 +56,11 @@ pub struct Item {
     pub node: EntryReply,
     /// The stamp that the file had when it was last known to have this content.
     pub stamp: Option<Stamp>,
-    /// Whether a pull wrote the item, rather than finding it already there.
+    /// False if an earlier release found the item already there. An update never removes it then.
     pub is_written: bool,
+    /// Whether the version's manifest lists the file as executable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_executable: bool,
 }
 
 /// File metadata that changes with every write. Times are seconds and nanoseconds.
@@ -61,17 +72,30 @@ pub struct Stamp {
     ctime: (i64, i64),
 }
 
-/// The record of one folder, stored as three CBOR values: the folder's path, `items` with
-/// `pending`, and `is_written_back`.
+/// The record of one folder, stored as four CBOR values: the folder's path, `items` with
+/// `pending`, `is_written_back`, and `version`.
 pub struct Record {
     file: PathBuf,
     folder: PathBuf,
     pub items: Items,
-    /// The items that an update is about to put in place.
+    /// The items that an update is about to put in place, and those of an unknown type that it is
+    /// about to remove.
     pub pending: Items,
     /// Whether the stamps are those of files without dirty mapped pages. Release 0.2.0 did not
     /// ensure that, and its records lack this value.
     pub is_written_back: bool,
+    /// The version whose items these are. Records of earlier releases and of jobs have none.
+    pub version: Option<VersionId>,
+}
+
+/// The id of a version, followed by the path of the part that a folder has.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionId(String);
+
+impl From<Base> for VersionId {
+    fn from(base: Base) -> Self {
+        VersionId(base.id + &base.path)
+    }
 }
 
 impl Item {
@@ -80,25 +104,44 @@ impl Item {
             node,
             stamp: None,
             is_written: false,
+            is_executable: false,
         }
     }
 
     /// An item for a file from a tar stream, which does not include CIDs.
     pub fn streamed(attributes: Attributes, metadata: &Metadata) -> Item {
+        let mut item = Item::of_kind(EntryType::File);
+        item.node.size = metadata.len();
+        item.node.mode = attributes.mode;
+        item.node.mtime = attributes.mtime;
+        item.stamp = Some(Stamp::of(metadata));
+        item
+    }
+
+    /// An item of which nothing else is known yet.
+    pub fn of_kind(kind: EntryType) -> Item {
         let node = EntryReply {
             name: String::new(),
             cid: String::new(),
-            kind: EntryType::File,
-            size: metadata.len(),
+            kind,
+            size: 0,
             target: String::new(),
-            mode: attributes.mode,
-            mtime: attributes.mtime,
+            mode: None,
+            mtime: None,
         };
         Item {
-            node,
-            stamp: Some(Stamp::of(metadata)),
             is_written: true,
+            ..Item::new(node)
         }
+    }
+
+    pub fn is_file(&self) -> bool {
+        self.node.kind == EntryType::File
+    }
+
+    /// Whether a local file with this run bit differs from the version's.
+    pub fn has_other_run_bit(&self, is_set: bool) -> bool {
+        is_set != (self.is_executable || self.node.mode.is_some_and(is_executable))
     }
 
     pub fn is_folder(&self) -> bool {
@@ -113,7 +156,25 @@ impl Item {
     }
 }
 
+impl From<local::Stamp> for Stamp {
+    fn from(stamp: local::Stamp) -> Self {
+        const SECOND_NS: i64 = 1_000_000_000;
+        let in_parts = |ns: i64| (ns.div_euclid(SECOND_NS), ns.rem_euclid(SECOND_NS));
+        Stamp {
+            size: stamp.size,
+            inode: stamp.inode,
+            mtime: in_parts(stamp.mtime_ns),
+            ctime: in_parts(stamp.ctime_ns),
+        }
+    }
+}
+
 impl Stamp {
+    /// Whether the file was at most renamed or given another mode since the `earlier` stamp.
+    pub fn has_same_writes(&self, earlier: &Stamp) -> bool {
+        (self.size, self.inode, self.mtime) == (earlier.size, earlier.inode, earlier.mtime)
+    }
+
     pub fn of(metadata: &Metadata) -> Stamp {
         Stamp {
             size: metadata.len(),
@@ -147,6 +208,7 @@ impl Record {
             items: Items::new(),
             pending: Items::new(),
             is_written_back: false,
+            version: None,
         })
     }
 
@@ -168,9 +230,89 @@ impl Record {
         if read_folder(&mut reader).as_ref() == Some(&record.folder) {
             (record.items, record.pending) =
                 ciborium::from_reader::<(Items, Items), _>(&mut reader).unwrap_or_default();
-            record.is_written_back = ciborium::from_reader(reader).unwrap_or(false);
+            record.is_written_back = ciborium::from_reader(&mut reader).unwrap_or(false);
+            record.version = ciborium::from_reader(reader).unwrap_or(None);
         }
         Ok(record)
+    }
+
+    /// Removes a record that no longer describes its folder.
+    pub(super) fn forget(folder: &Path) -> Result<(), Failure> {
+        let Ok(Record { file, .. }) = Record::new(folder) else {
+            return Ok(());
+        };
+        match fs::remove_file(&file) {
+            Err(error) if file.exists() => Err(failure(&file, error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lists the folder's version anew if the record is of another one. The SDKs and the library
+    /// record only the version.
+    pub(super) async fn catch_up(&mut self, link: &Link, base: &Base) -> Result<(), Failure> {
+        let version = Some(base.clone().into());
+        if self.version == version || !self.pending.is_empty() {
+            return Ok(());
+        }
+
+        let root = base.address();
+        let top = link.call(async |client| client.entry(&root).await).await?;
+        let mut items = listing::read(link, &root, top, &self.items).await?;
+        let executables = link
+            .call(async |client| client.executables(base).await)
+            .await?;
+        for (path, item) in &mut items {
+            let equal = self
+                .items
+                .get(path)
+                .filter(|old| old.node.cid == item.node.cid);
+            item.stamp = equal
+                .filter(|_| self.is_written_back)
+                .and_then(|old| old.stamp);
+            item.is_written = true;
+            item.is_executable = item.is_file() && executables.contains(path);
+        }
+
+        self.items = items;
+        self.is_written_back = true;
+        self.version = version;
+        Ok(())
+    }
+
+    /// Records the files of a push. The CIDs of its folders are left for an update to ask for.
+    pub fn save_pushed(
+        folder: &Path,
+        version: &Version,
+        files: Vec<ListedFile>,
+        executables: &Executables,
+    ) -> Result<(), Failure> {
+        Record::forget(folder)?;
+        if files.len() > MAX_ITEMS {
+            return Ok(());
+        }
+
+        let mut items = Items::from([(Bytes::new(), Item::of_kind(EntryType::Directory))]);
+        for file in files {
+            let mut folder = split(&file.path).0;
+            while !items.contains_key(folder) {
+                let item = Item::of_kind(EntryType::Directory);
+                items.insert(Bytes::copy_from_slice(folder), item);
+                folder = split(folder).0;
+            }
+
+            let mut item = Item::of_kind(EntryType::File);
+            item.node.cid = file.cid.to_string();
+            item.node.size = file.stamp.size;
+            item.stamp = file.is_tracked.then(|| file.stamp.into());
+            item.is_executable = executables.contains(&file.path);
+            items.insert(file.path.into(), item);
+        }
+
+        let mut record = Record::new(folder)?;
+        record.items = items;
+        record.is_written_back = true;
+        record.version = Some(VersionId(version.id.clone()));
+        record.save()
     }
 
     pub fn save(&self) -> Result<(), Failure> {
@@ -216,10 +358,11 @@ impl Record {
         ciborium::into_writer(&(&self.items, &self.pending), &mut writer)
             .map_err(io::Error::other)?;
         ciborium::into_writer(&self.is_written_back, &mut writer).map_err(io::Error::other)?;
+        ciborium::into_writer(&self.version, &mut writer).map_err(io::Error::other)?;
         writer.flush()?;
         drop(writer);
 
-        // A first pull does not sync its files, so it does not sync its record either.
+        // A first pull does not sync its files, and the record of a push can be made again.
         let is_durable = self.file.exists() || !self.pending.is_empty();
         if is_durable {
             temporary.as_file().sync_data()?;

@@ -2,71 +2,118 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    os::unix::fs::{MetadataExt, fchown},
     path::Path,
 };
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
-    CONCURRENT_REQUESTS, Outcome,
-    files::{Download, Totals},
+    Outcome, Pull, file_bytes,
     folder::{DiskEntry, Folder, STAGING, Scan},
     listing,
     plan::{Plan, Planner, Trust, recover},
-    record::{Item, Items, Record, join, split},
+    record::{Item, Items, Record, split},
+    staging::{Staging, Wanted},
     until_stopped,
 };
 use crate::{
-    cli::{Failure, node::daemon::Stop, output::progress::Progress, upload::failure},
-    http::{Client, rest::entries::EntryType},
+    cli::{Failure, node::daemon::Stop, upload::failure},
+    content::set_attributes,
+    http::{
+        client::{executables::with_run_bit, origin::Origin},
+        rest::entries::EntryType,
+    },
     jobs::name_some,
 };
 
-struct Update {
-    folder: Folder,
+struct Update<'a> {
+    pull: &'a Pull<'a>,
+    folder: &'a Folder,
+    origin: Origin,
     record: Record,
     wanted: Items,
     scan: Scan,
     plan: Plan,
-    totals: Totals,
+    warnings: Vec<String>,
 }
 
 pub async fn run(
-    client: &Client,
-    root: &str,
+    pull: &Pull<'_>,
     out: &Path,
-    progress: &Progress,
+    force: bool,
     stop: &mut Stop,
 ) -> Result<Outcome, Failure> {
-    let preparing = async {
-        let mut update = Update::plan(client, root, out).await?;
-        update.stage(client, root, progress).await?;
-        update.check_again()?;
-        update.save_intent()?;
-        Ok::<_, Failure>(update)
-    };
-    let mut update = until_stopped(stop, preparing)
-        .await
-        .map_err(|error| with_note(error, "nothing was changed"))?;
+    let unchanged = |error| with_note(error, "nothing was changed");
+    let folder = Folder::lock(out)?;
+    let record = Record::load(out)?;
+    let is_mixed = !record.pending.is_empty();
+    let planning = Update::plan(pull, &folder, record, force);
+    let mut update = until_stopped(stop, planning).await.map_err(unchanged)?;
+
+    // A push refuses the folder for as long as it has the staging folder.
+    let mut staging = None;
+    if !update.plan.write.is_empty() || !update.plan.remove.is_empty() {
+        let partial = folder.make_staging().map_err(unchanged)?;
+        let staged = staging.insert(Folder::unlocked(&partial)?);
+
+        match until_stopped(stop, update.prepare(staged)).await {
+            Ok(()) => {}
+            Err(error) if pull.can_continue(&error) && !staged.is_empty() => {
+                return Err(pull.interrupted(error, &partial));
+            }
+            Err(error) => {
+                let _ = folder.remove_staging();
+                if is_mixed {
+                    let _ = folder.make_staging();
+                }
+                return Err(unchanged(error));
+            }
+        }
+    }
 
     // This step is short, so signals do not interrupt it.
     let unfinished = |error| with_note(error, "repeat the command to finish the update");
-    update.apply().map_err(unfinished)?;
-
-    let outcome = update.outcome();
-    update.record.items = update.wanted;
-    update.record.finish().await.map_err(unfinished)?;
-    Ok(outcome)
+    update.apply(staging.as_ref()).map_err(unfinished)?;
+    update.finish().await.map_err(unfinished)
 }
 
-impl Update {
-    async fn plan(client: &Client, root: &str, out: &Path) -> Result<Update, Failure> {
-        let mut folder = Folder::lock(out)?;
-        let mut record = Record::load(out)?;
-        recover(&mut record, &folder)?;
+impl<'a> Update<'a> {
+    async fn plan(
+        pull: &'a Pull<'a>,
+        folder: &'a Folder,
+        mut record: Record,
+        force: bool,
+    ) -> Result<Update<'a>, Failure> {
+        let out = &folder.path;
+        let origin = Origin::load(out)?;
+        let mut warnings = Vec::new();
+        let base = origin.base_of_update(pull.base.name());
+        if base.is_none() && origin.last().is_some() && record.pending.is_empty() {
+            // The folder was only pushed, and under other names, so all its files are the user's.
+            record.items.clear();
+        }
+        if let Some(base) = base
+            && let Err(error) = record.catch_up(&pull.link, base).await
+        {
+            // The old record may describe files that the folder never had.
+            record
+                .items
+                .retain(|path, _| folder.full_path(path).exists());
+            warnings.push(format!(
+                "failed to list {}, which the folder had, so its deleted files may stay: {}",
+                base.reference,
+                error.text().unwrap_or_default()
+            ));
+        }
+        recover(&mut record, folder)?;
 
-        let mut wanted = listing::read(client, root, &record.items).await?;
+        let root = pull.base.address();
+        let mut wanted = listing::read(&pull.link, &root, pull.top.clone(), &record.items).await?;
+        for (path, item) in &mut wanted {
+            item.is_written = true;
+            item.is_executable = item.is_file() && pull.executables.contains(path);
+        }
         if wanted.contains_key(STAGING) || record.items.contains_key(STAGING) {
             return Err(failure(
                 &folder.full_path(STAGING),
@@ -77,92 +124,144 @@ impl Update {
         let scan =
             folder.scan(&|path| wanted.contains_key(path) || record.items.contains_key(path))?;
         let planner = Planner {
-            client,
-            root,
-            folder: &folder,
+            pull,
+            force,
+            keeps_edits: !origin.may_be_of_another_folder(),
+            folder,
             scan: &scan,
             pulled: &record.items,
-            trust: Trust::of(&record, &folder),
+            trust: Trust::of(&record, folder),
         };
         let plan = planner.plan(&mut wanted).await?;
         if !plan.conflicts.is_empty() {
-            let advice = if record.items.is_empty() {
-                "no earlier pull into it is recorded, so move these files away, or first update \
-                 it to the version that it contains"
-            } else {
-                "move these files away, or delete them to get the version's files"
-            };
-            return Err(failure(
-                out,
-                format!(
-                    "the folder has local changes: {}; {advice}",
-                    sample_paths(&plan.conflicts)
-                ),
-            ));
+            return Err(failure(out, explain_conflicts(&plan, &planner, &wanted)));
         }
 
-        folder.begin_staging(!plan.write.is_empty())?;
+        let loses_files =
+            !plan.remove.is_empty() || plan.write.iter().any(|path| scan.contains_key(path));
+        if let Some(base) = base.filter(|base| base.is_pushed && loses_files && !force)
+            && super::is_removed(&pull.link, base).await?
+        {
+            let reason = format!(
+                "this folder was pushed as {}, which is removed, so the update could destroy the \
+                 last copies of files; restore that version, pull into a new folder, or pass \
+                 `--force`",
+                base.reference
+            );
+            return Err(failure(out, reason));
+        }
+
         Ok(Update {
+            pull,
             folder,
+            origin,
             record,
             wanted,
             scan,
             plan,
-            totals: Totals::default(),
+            warnings,
         })
     }
 
-    /// Writes the new files and links into the staging folder.
-    async fn stage(&self, client: &Client, root: &str, progress: &Progress) -> Result<(), Failure> {
-        progress.expect(file_bytes(
-            self.plan.write.iter().map(|path| &self.wanted[path]),
-        ));
+    /// Does all that can be done without changing the folder.
+    async fn prepare(&mut self, staged: &Folder) -> Result<(), Failure> {
+        let staging = Staging {
+            pull: self.pull,
+            folder: staged,
+            target: Some(self.folder),
+            out: &self.folder.path,
+        };
+        self.stage(&staging).await?;
 
-        let files = self
+        let mut files = Vec::new();
+        let mut regrouped = Vec::new();
+        for path in self
+            .plan
+            .write
+            .iter()
+            .filter(|path| self.wanted[*path].is_file())
+        {
+            if !self.set_access(staged, path)? {
+                regrouped.push(path.clone());
+            }
+            files.push(path);
+        }
+        staging.sync(&files)?;
+        if !regrouped.is_empty() {
+            self.warnings.push(format!(
+                "these files now have your user or group in place of their earlier one: {}",
+                sample_paths(&regrouped)
+            ));
+        }
+
+        self.check_again()?;
+        self.save_intent(staged)
+    }
+
+    /// Writes the new files and links into the staging folder.
+    async fn stage(&self, staging: &Staging<'_>) -> Result<(), Failure> {
+        let written = self.plan.write.iter().map(|path| &self.wanted[path]);
+        self.pull.restart_progress(file_bytes(written));
+
+        let by_cid: HashMap<&str, &Bytes> = self
             .record
             .items
             .iter()
-            .filter(|(path, _)| self.is_file(path));
-        let by_cid: HashMap<&str, &Bytes> = files
+            .filter(|(path, _)| self.is_file(path))
             .map(|(path, item)| (item.node.cid.as_str(), path))
             .collect();
-        let by_cid = &by_cid;
 
-        let writes =
-            stream::iter(self.plan.write.iter().enumerate()).map(|(number, path)| async move {
-                let item = &self.wanted[path];
-                match item.node.kind {
-                    EntryType::Directory => return Ok(()),
-                    EntryType::Symlink => return self.folder.make_link(&staged(number), item),
-                    EntryType::File | EntryType::Unknown => {}
-                }
-
-                // The same file under another name, or the one that it replaces.
-                let base = by_cid.get(item.node.cid.as_str()).copied().unwrap_or(path);
-                let base = if self.is_file(base) {
-                    self.folder.open(base).ok()
-                } else {
-                    None
-                };
-
-                let download = Download {
-                    client,
-                    progress,
-                    totals: &self.totals,
-                    address: item.node.address(root, path),
-                    path: self.folder.full_path(path),
-                    file: self.folder.create(&staged(number))?,
-                };
-                download.run(item, base).await
+        let mut entries = Vec::new();
+        for path in self.plan.write.iter().rev() {
+            let item = &self.wanted[path];
+            // The same file under another name, or the one that it replaces.
+            let earlier = by_cid.get(item.node.cid.as_str()).copied().unwrap_or(path);
+            entries.push(Wanted {
+                path,
+                item,
+                earlier: self.is_file(earlier).then_some(earlier),
+                is_complete: false,
             });
-        writes
-            .buffer_unordered(CONCURRENT_REQUESTS)
-            .try_collect()
-            .await
+        }
+        staging.fill(&entries).await
     }
 
     fn is_file(&self, path: &[u8]) -> bool {
-        matches!(self.scan.get(path), Some(DiskEntry::File(_)))
+        matches!(self.scan.get(path), Some(DiskEntry::File { .. }))
+    }
+
+    /// Gives a staged file the owner and mode of the file that it replaces, unless the version
+    /// records a mode. Returns false if this user may not set that owner or group.
+    fn set_access(&self, staged: &Folder, path: &Bytes) -> Result<bool, Failure> {
+        let failed = |error| failure(&self.folder.full_path(path), error);
+        let file = staged.open(path)?;
+
+        let mut keeps_owner = true;
+        let mut replaced_mode = None;
+        if self.is_file(path) {
+            let old = self
+                .folder
+                .full_path(path)
+                .symlink_metadata()
+                .map_err(failed)?;
+            let new = file.metadata().map_err(failed)?;
+            if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
+                let _ = fchown(&file, None, Some(old.gid()));
+                keeps_owner = fchown(&file, Some(old.uid()), Some(old.gid())).is_ok();
+            }
+            replaced_mode = Some(old.mode() & 0o777);
+        }
+
+        staged.change_mode(path, |new_mode| {
+            let mode = replaced_mode.unwrap_or(with_run_bit(new_mode, false));
+            match self.plan.run_bits.get(path) {
+                Some(is_set) => with_run_bit(mode, *is_set),
+                None => mode,
+            }
+        })?;
+        set_attributes(&file, &self.wanted[path].attributes())
+            .map_err(|error| failed(error.into()))?;
+        Ok(keeps_owner)
     }
 
     /// Checks again for local changes, because the downloads may have taken hours.
@@ -170,7 +269,7 @@ impl Update {
         let now = self
             .folder
             .scan(&|path| self.wanted.contains_key(path) || self.record.items.contains_key(path))?;
-        let paths = self.wanted.keys().chain(&self.plan.remove);
+        let paths = self.plan.write.iter().chain(&self.plan.remove);
         let changed: BTreeSet<&Bytes> = paths
             .filter(|path| now.get(*path) != self.scan.get(*path))
             .collect();
@@ -185,69 +284,59 @@ impl Update {
         ))
     }
 
-    /// Records the planned writes, so that after a kill at any point the next update can tell these
-    /// files from the user's.
-    fn save_intent(&mut self) -> Result<(), Failure> {
-        if self.plan.write.is_empty() && self.plan.remove.is_empty() {
-            return Ok(());
+    /// Records the planned changes, so that after a kill at any point the next update can tell them
+    /// from the user's.
+    fn save_intent(&mut self, staged: &Folder) -> Result<(), Failure> {
+        let pending = &mut self.record.pending;
+        for path in &self.plan.remove {
+            pending.insert(path.clone(), Item::of_kind(EntryType::Unknown));
         }
-
-        for (number, path) in self.plan.write.iter().enumerate() {
-            let node = self.wanted[path].node.clone();
-            let stamp = if node.kind == EntryType::File {
-                Some(self.folder.stamp(&staged(number))?)
-            } else {
-                None
-            };
-            self.record.pending.insert(
-                path.clone(),
-                Item {
-                    node,
-                    stamp,
-                    is_written: true,
-                },
-            );
+        for path in &self.plan.write {
+            let mut item = self.wanted[path].clone();
+            item.stamp = item.is_file().then(|| staged.stamp(path)).transpose()?;
+            pending.insert(path.clone(), item);
         }
 
         // Existing folders are recorded too, so that recovery descends into them.
-        for (path, item) in self.wanted.iter().filter(|(_, item)| item.is_folder()) {
-            self.record
-                .pending
-                .entry(path.clone())
-                .or_insert_with(|| item.clone());
+        for (path, item) in &self.wanted {
+            if item.is_folder() && self.scan.get(path) == Some(&DiskEntry::Folder) {
+                pending.entry(path.clone()).or_insert_with(|| item.clone());
+            }
         }
         self.record.save()
     }
 
     /// Removes the old entries, moves the staged ones into place, and syncs the changed folders.
-    fn apply(&mut self) -> Result<(), Failure> {
+    fn apply(&mut self, staged: Option<&Folder>) -> Result<(), Failure> {
         for path in &self.plan.remove {
             self.folder.remove(path, &self.scan[path])?;
         }
 
-        for (number, path) in self.plan.write.iter().enumerate().rev() {
+        let mut run_bits = self.plan.run_bits.clone();
+        for path in self.plan.write.iter().rev() {
             let item = self
                 .wanted
                 .get_mut(path)
                 .expect("only wanted paths are written");
-            item.is_written = true;
             if item.is_folder() {
                 self.folder.make_folder(path)?;
-            } else {
-                item.stamp = Some(self.folder.place(
-                    &staged(number),
-                    path,
-                    self.scan.contains_key(path),
-                )?);
+            } else if let Some(staged) = staged {
+                let replaces = self.scan.contains_key(path);
+                item.stamp = Some(self.folder.place(staged, path, replaces)?);
             }
+            run_bits.remove(path);
         }
-        self.folder.remove_staging()?;
 
-        // A change touches the root (which held the staging folder), the parent, and the path
-        // itself.
+        for (path, is_set) in run_bits {
+            self.folder
+                .change_mode(&path, |mode| with_run_bit(mode, is_set))?;
+            self.wanted.entry(path).and_modify(|item| item.stamp = None);
+        }
+
+        // A change touches the parent, and the path itself.
         let changes = self.plan.write.iter().chain(&self.plan.remove);
         let touched: BTreeSet<&[u8]> = changes
-            .flat_map(|path| [&path[..0], split(path).0, &path[..]])
+            .flat_map(|path| [split(path).0, &path[..]])
             .collect();
         for (path, item) in self
             .wanted
@@ -255,67 +344,101 @@ impl Update {
             .rev()
             .filter(|(_, item)| item.is_folder())
         {
-            let differs = self
-                .record
-                .items
-                .get(path)
-                .is_none_or(|old| old.node.cid != item.node.cid);
-            if differs || touched.contains(&path[..]) {
+            let old = self.record.items.get(path);
+            let differs = old.is_none_or(|old| old.attributes() != item.attributes());
+            let exists = self.scan.get(path) == Some(&DiskEntry::Folder);
+            if (differs && exists) || touched.contains(&path[..]) {
                 self.folder.complete(path, item)?;
             }
         }
         Ok(())
     }
 
+    /// Records the new version, and only then lets pushes take the folder again.
+    async fn finish(mut self) -> Result<Outcome, Failure> {
+        let mut outcome = self.outcome();
+        let mut base = self.pull.base.clone();
+        base.is_pushed = self
+            .origin
+            .last()
+            .is_some_and(|last| last.is_pushed && last.id == base.id);
+        let root = self.wanted[&Bytes::new()].clone();
+        self.origin.save(base.clone()).map_err(Failure::new)?;
+
+        self.record.items = self.wanted;
+        self.record.version = Some(base.into());
+        self.record.finish().await?;
+
+        if self.folder.full_path(STAGING).symlink_metadata().is_ok() {
+            self.folder.remove_staging()?;
+            self.folder.complete(b"", &root)?;
+        }
+        outcome.warnings.extend(self.warnings);
+        Ok(outcome)
+    }
+
     fn outcome(&self) -> Outcome {
-        let Plan {
-            write,
-            remove,
-            kept,
-            restored,
-            ..
-        } = &self.plan;
+        let plan = &self.plan;
 
-        let mut warnings = Vec::new();
-        if !kept.is_empty() {
-            warnings.push(format!(
-                "kept local files that are not in the version: {}",
-                sample_paths(kept)
-            ));
-        }
-        if !restored.is_empty() {
-            warnings.push(format!(
-                "restored deleted files: {}",
-                sample_paths(restored)
-            ));
-        }
+        // A deleted folder stands for its files.
+        let edited: BTreeSet<&[u8]> = plan.edited.iter().map(|path| &path[..]).collect();
+        let mut topmost = plan.edited.clone();
+        topmost.retain(|path| !edited.contains(split(path).0));
 
+        let lists = [
+            ("kept local changes, which `--force` discards", &topmost),
+            ("kept local files that are not in the version", &plan.kept),
+            ("restored deleted files", &plan.restored),
+        ];
+        let warnings = lists
+            .into_iter()
+            .filter(|(_, paths)| !paths.is_empty())
+            .map(|(what, paths)| format!("{what}: {}", sample_paths(paths)));
+
+        let written = plan
+            .write
+            .iter()
+            .filter(|path| !self.wanted[*path].is_folder());
+        let removed = plan
+            .remove
+            .iter()
+            .filter(|path| self.scan[*path] != DiskEntry::Folder);
         Outcome {
             size: file_bytes(self.wanted.values()),
-            written: write
-                .iter()
-                .filter(|path| !self.wanted[*path].is_folder())
-                .count() as u64,
-            removed: remove
-                .iter()
-                .filter(|path| self.scan[*path] != DiskEntry::Folder)
-                .count() as u64,
-            fetched: self.totals.fetched.get(),
-            warnings,
+            written: written.count() as u64,
+            removed: removed.count() as u64,
+            warnings: warnings.collect(),
         }
     }
 }
 
-/// Where the entry of this number in [`Plan::write`] is staged.
-fn staged(number: usize) -> Bytes {
-    join(STAGING, number.to_string().as_bytes())
-}
+/// Names the local changes that stop an update, and what to do about them.
+fn explain_conflicts(plan: &Plan, planner: &Planner<'_>, wanted: &Items) -> String {
+    let is_followed_link = |path: &Bytes| {
+        matches!(planner.scan.get(path), Some(DiskEntry::Link(_)))
+            && wanted
+                .get(path)
+                .is_some_and(|item| item.node.kind != EntryType::Symlink)
+    };
 
-fn file_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> u64 {
-    items
-        .filter(|item| item.node.kind == EntryType::File)
-        .map(|item| item.node.size)
-        .fold(0, u64::saturating_add)
+    let advice = if planner.force {
+        "move these away, as they have data that no version has"
+    } else if planner.pulled.is_empty() {
+        "no earlier pull into it is recorded, so move these files away, or first update it to the \
+         version that it contains"
+    } else if plan.conflicts.iter().any(is_followed_link) {
+        "an update does not write through symbolic links. `--force` replaces them by the version's \
+         files, and discards all local changes"
+    } else if !planner.keeps_edits {
+        "another folder was at this path at the last pull or push, so these may be of any version. \
+         Move them away, or discard them with `--force`"
+    } else {
+        "the version changes them too. Move them away, or discard all local changes with `--force`"
+    };
+    format!(
+        "the folder has local changes: {}; {advice}",
+        sample_paths(&plan.conflicts)
+    )
 }
 
 /// The first paths of a plan's list, in alphabetical order.

@@ -18,8 +18,9 @@ use crate::{
         Client,
         client::{AddOptions, incremental::Incremental},
     },
-    jobs::{Job, is_reference},
+    jobs::Job,
     names::ContentPath,
+    registry::is_reference,
 };
 
 const MAX_FILE_BYTES: u64 = 1 << 20;

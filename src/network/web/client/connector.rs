@@ -17,6 +17,7 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection, HttpConnector, proxy::Tunnel},
     rt::TokioIo,
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::UnixStream,
@@ -26,7 +27,7 @@ use tower::{BoxError, Service, ServiceExt, service_fn, util::BoxCloneSyncService
 
 use super::{ClientOptions, trust};
 use crate::{
-    base::spawn_blocking,
+    base::{platform, spawn_blocking},
     web::{WebError, error::root_cause},
 };
 
@@ -150,7 +151,18 @@ impl Dialer {
         let mut tcp = HttpConnector::new_with_resolver(checked);
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        Ok(TokioIo::new(Box::new(tcp.oneshot(uri).await?.into_inner())))
+        let stream = tcp.oneshot(uri).await?.into_inner();
+
+        if let Some(limit) = self.options.dead_after {
+            let keepalive = TcpKeepalive::new()
+                .with_time(limit / 4)
+                .with_interval(limit / 4)
+                .with_retries(3);
+            SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+            // Keep-alives are sent only while no data is unacknowledged. macOS lacks this limit.
+            let _ = platform::limit_retransmissions(SockRef::from(&stream), limit);
+        }
+        Ok(TokioIo::new(Box::new(stream)))
     }
 
     /// The addresses of a host, with port 0.

@@ -40,6 +40,9 @@ pub struct ClientOptions {
     pub proxy: Option<hyper::Uri>,
     /// Time limit for DNS, TCP and TLS together.
     pub connect_timeout: Duration,
+    /// Ends a TCP connection whose other end acknowledges nothing for this long. It also ends one
+    /// whose server pauses in reading a large request, so it is not for uploads.
+    pub dead_after: Option<Duration>,
 }
 
 impl Default for ClientOptions {
@@ -50,6 +53,7 @@ impl Default for ClientOptions {
             unix_socket: None,
             proxy: None,
             connect_timeout: Duration::from_secs(5),
+            dead_after: None,
         }
     }
 }

@@ -16,7 +16,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes};
 use sha2::{Digest, Sha256};
 
-use super::{Hashed, Scan, Stamp, write_back};
+use super::{Hashed, Scan, Stamp, scan::LocalFile, write_back};
 use crate::{
     base::{Cid, OrderBy, cid},
     content::AddOptions,
@@ -28,6 +28,16 @@ const FORMAT: u32 = 2;
 /// Limits of the cache folder, beyond which the least recently used files are removed.
 const MAX_FILES: usize = 256;
 const MAX_BYTES: u64 = 1 << 30;
+
+/// A file of an upload.
+pub struct ListedFile {
+    /// The path below the root.
+    pub path: Vec<u8>,
+    pub cid: Cid,
+    pub stamp: Stamp,
+    /// Whether every later write changes the stamp.
+    pub is_tracked: bool,
+}
 
 pub struct FileCache {
     /// The cache file; `None` for a user without a home directory.
@@ -79,6 +89,19 @@ impl FileCache {
             known,
             is_tracked,
         }
+    }
+
+    /// All files of the scan; `None` if the CID of one is unknown.
+    pub fn listing(&self, scan: &Scan) -> Option<Vec<ListedFile>> {
+        let listed = |(index, file): (usize, &LocalFile)| {
+            Some(ListedFile {
+                path: file.path_below_root().to_vec(),
+                cid: self.known[index].as_ref()?.cid,
+                stamp: file.stamp,
+                is_tracked: self.is_tracked[index],
+            })
+        };
+        scan.files.iter().enumerate().map(listed).collect()
     }
 
     pub fn save(&self, scan: &Scan) {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{FileCache, Hashed, OnRead, Scan, scan::Item};
+use super::{FileCache, Hashed, ListedFile, OnRead, Scan, scan::Item};
 use crate::{
     base::{Cid, LinkedBlock},
     content::{AddOptions, CidSet, ContentError, cid_set::CidMap},
@@ -74,6 +74,11 @@ impl LocalDag {
     /// The root of the upload before this one.
     pub fn previous_root(&self) -> Option<Cid> {
         self.cache.root
+    }
+
+    /// The files with their CIDs.
+    pub fn listing(&self) -> Option<Vec<ListedFile>> {
+        self.cache.listing(&self.scan)
     }
 
     /// Records this upload in the cache. Call it once the node has the DAG.

@@ -12,7 +12,7 @@ mod file;
 mod scan;
 mod write_back;
 
-pub use cache::FileCache;
+pub use cache::{FileCache, ListedFile};
 pub use checked::CheckedFile;
 pub use dag::LocalDag;
 pub(crate) use file::OnRead;

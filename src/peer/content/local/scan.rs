@@ -71,6 +71,17 @@ pub struct LocalFile {
 }
 
 impl LocalFile {
+    /// The path below the root of the upload; empty for the root itself.
+    pub fn path_below_root(&self) -> &[u8] {
+        let slash = self.name.iter().position(|byte| *byte == b'/');
+        slash.map_or(&[], |at| &self.name[at + 1..])
+    }
+
+    /// The permission bits on disk.
+    pub fn mode(&self) -> u32 {
+        self.fs_attributes.mode.unwrap_or_default()
+    }
+
     pub fn is_unchanged(&self) -> bool {
         self.path
             .metadata()

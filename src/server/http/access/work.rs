@@ -8,7 +8,8 @@ use crate::{
     base::Kind,
     cluster::model::{handlers::PROGRAM, spec::PIN_KIND},
     http::HttpError,
-    jobs::{Job, is_reference},
+    jobs::Job,
+    registry::is_reference,
 };
 
 /// The kinds whose results and logs reveal neither the bytes nor the names of their input. Any
@@ -63,6 +64,14 @@ impl Caller {
 
         for kind in job.kinds()? {
             self.check_start(&Work::of_stage(&kind))?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the caller may learn the CID that the input of a task stands for.
+    pub fn check_input(&self, input: &str) -> Result<(), HttpError> {
+        if is_reference(input) {
+            self.require(Scope::Read, "a task on a dataset or a model")?;
         }
         Ok(())
     }

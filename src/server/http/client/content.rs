@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// A callback for the event of each added file and folder.
-type OnAdded<'a> = Option<&'a mut (dyn FnMut(&AddEvent) + Send + Sync)>;
+pub(super) type OnAdded<'a> = Option<&'a mut (dyn FnMut(&AddEvent) + Send + Sync)>;
 
 /// Options of `add`. `None` means the node's default, which is Kubo's unless configured otherwise.
 #[derive(Clone, Debug)]
@@ -445,7 +445,10 @@ impl Client {
 }
 
 /// The last root in the response to `add`.
-async fn last_root(reply: Reply, mut on_added: OnAdded<'_>) -> Result<String, ClientError> {
+pub(super) async fn last_root(
+    reply: Reply,
+    mut on_added: OnAdded<'_>,
+) -> Result<String, ClientError> {
     let mut lines = reply.lines();
     let mut root = None;
     while let Some(event) = lines.next::<AddEvent>().await? {

@@ -1,6 +1,8 @@
-//! Client calls of `/api/v1/entries`.
+//! Client calls of `/api/v1/entries`, and the reading of many small files.
 
-use super::{Client, ClientError, Lines};
+use serde_json::json;
+
+use super::{Client, ClientError, Lines, Reply, transport::ApiRequest};
 use crate::{
     base::Kind,
     dag::DagPath,
@@ -47,6 +49,14 @@ impl Client {
             entries.push(entry);
         }
         Ok(entries)
+    }
+
+    /// Streams the bytes of these files below the CID `root`, one after another.
+    #[doc(hidden)]
+    pub async fn cat_many(&self, root: &str, cids: &[&str]) -> Result<Reply, ClientError> {
+        let body = json!({"root": root, "cids": cids});
+        self.send(ApiRequest::post("/api/v1/samples/read").json(&body))
+            .await
     }
 
     /// Describes the file or folder at `path` itself.

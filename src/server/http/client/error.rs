@@ -1,5 +1,6 @@
 //! Sans-IO: errors of the HTTP client.
 
+use super::transport::is_unknown_to_daemon;
 use crate::base::{HasKind, Kind};
 
 /// An error of a request to a node.
@@ -97,6 +98,12 @@ impl HasKind for ClientError {
 }
 
 impl ClientError {
+    /// Whether the daemon lacks the route or a field of the request, as one of an earlier release
+    /// may.
+    pub(crate) fn is_unknown_to_daemon(&self) -> bool {
+        matches!(self, ClientError::Refused { message, .. } if is_unknown_to_daemon(message))
+    }
+
     /// An I/O error of a local file.
     pub fn file(path: &std::path::Path, error: &std::io::Error) -> Self {
         ClientError::File {

@@ -10,6 +10,8 @@ mod content;
 mod dag;
 mod entries;
 mod error;
+#[doc(hidden)]
+pub mod executables;
 mod files;
 mod form;
 #[doc(hidden)]
@@ -17,12 +19,16 @@ pub mod incremental;
 mod jobs;
 mod kubo;
 mod list;
+#[doc(hidden)]
+pub mod origin;
 mod pins;
 mod pool;
 #[doc(hidden)]
 pub mod push;
 mod repo;
 mod repo_transfer;
+#[doc(hidden)]
+pub mod streamed;
 mod subscriptions;
 #[doc(hidden)]
 pub mod survey;
@@ -141,6 +147,16 @@ impl Client {
     pub fn with_ca_file(mut self, path: impl AsRef<Path>) -> Result<Self, ClientError> {
         if let Link::Remote(pool) = &mut self.transport.link {
             **pool = pool.clone().trusting(path.as_ref())?;
+        }
+        Ok(self)
+    }
+
+    /// The same client with connections of its own, which notice within seconds that the link is
+    /// dead. It is for reading only.
+    #[doc(hidden)]
+    pub fn for_poor_link(mut self) -> Result<Self, ClientError> {
+        if let Link::Remote(pool) = &mut self.transport.link {
+            **pool = pool.clone().for_poor_link()?;
         }
         Ok(self)
     }

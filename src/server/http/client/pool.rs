@@ -1,6 +1,10 @@
 //! The connections to one API: over TCP, TLS or a Unix socket.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{extract::Request, response::Response};
 
@@ -12,6 +16,9 @@ use crate::{
     web::{self, ClientOptions, WebError},
 };
 
+/// How long the node may leave the packets of a reader unanswered.
+const DEAD_AFTER: Duration = Duration::from_secs(8);
+
 /// The connection pool of one API. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Pool {
@@ -19,6 +26,7 @@ pub(super) struct Pool {
     pub authority: String,
     origin: String,
     socket: Option<Arc<ShortPath>>,
+    ca_file: Option<PathBuf>,
     client: web::Client,
 }
 
@@ -34,7 +42,7 @@ impl Pool {
                     format!("{host}:{port}")
                 };
                 let origin = format!("{}://{authority}", if tls { "https" } else { "http" });
-                Pool::build(authority, origin, None, None)
+                Pool::build(authority, origin, None, None, None)
             }
         }
     }
@@ -46,6 +54,7 @@ impl Pool {
             "http://localhost".into(),
             Some(Arc::new(socket)),
             None,
+            None,
         )
     }
 
@@ -55,19 +64,34 @@ impl Pool {
 
     /// A pool for the same API that also trusts the certificates in a file.
     pub fn trusting(self, ca_file: &Path) -> Result<Pool, ClientError> {
-        Pool::build(self.authority, self.origin, self.socket, Some(ca_file))
+        let ca_file = Some(ca_file.to_owned());
+        Pool::build(self.authority, self.origin, self.socket, ca_file, None)
+    }
+
+    /// A pool for the same API whose connections end soon after the link does.
+    pub fn for_poor_link(self) -> Result<Pool, ClientError> {
+        let limit = Some(DEAD_AFTER);
+        Pool::build(
+            self.authority,
+            self.origin,
+            self.socket,
+            self.ca_file,
+            limit,
+        )
     }
 
     fn build(
         authority: String,
         origin: String,
         socket: Option<Arc<ShortPath>>,
-        ca_file: Option<&Path>,
+        ca_file: Option<PathBuf>,
+        dead_after: Option<Duration>,
     ) -> Result<Pool, ClientError> {
         let unix_socket = socket.as_ref().map(|socket| socket.path.clone());
         let options = ClientOptions {
             unix_socket,
-            ca_file: ca_file.map(Path::to_owned),
+            ca_file: ca_file.clone(),
+            dead_after,
             ..ClientOptions::default()
         };
         let client = web::Client::new(options).map_err(|error| client_error(&authority, error))?;
@@ -75,6 +99,7 @@ impl Pool {
             authority,
             origin,
             socket,
+            ca_file,
             client,
         })
     }

@@ -220,7 +220,7 @@ impl Transport {
 
 /// Whether the daemon lacks the route, its method or a field of the request. Released daemons say
 /// that only in text.
-fn is_unknown_to_daemon(message: &str) -> bool {
+pub(super) fn is_unknown_to_daemon(message: &str) -> bool {
     message.starts_with("404 - ")
         || message.starts_with("405 - ")
         || (message.contains("deserialize the JSON body") && message.contains("unknown field"))

@@ -69,14 +69,18 @@ fn items<'a>(params: &'a Params, name: &'static str) -> impl Iterator<Item = &'a
 }
 
 pub(in crate::http) fn cids(params: &Params) -> Result<Vec<cid::Cid>, HttpError> {
+    cid_texts(params)?
+        .map(|text| Ok(cid::parse(text)?))
+        .collect()
+}
+
+pub(in crate::http) fn cid_texts(params: &Params) -> Result<impl Iterator<Item = &str>, HttpError> {
     if items(params, "cid").count() > MAX_CIDS {
         return Err(HttpError::invalid(format!(
             "invalid `cid`: expected at most {MAX_CIDS} CIDs"
         )));
     }
-    items(params, "cid")
-        .map(|text| Ok(cid::parse(text)?))
-        .collect()
+    Ok(items(params, "cid"))
 }
 
 pub(in crate::http) fn statuses(params: &Params) -> Result<Vec<RequestStatus>, HttpError> {

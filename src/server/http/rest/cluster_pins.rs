@@ -21,7 +21,7 @@ use crate::{
         replication::{PinState, PinStatus, Pool, ReplicaState},
         state::PinId,
     },
-    http::{HttpError, Route, Scope, params::Params},
+    http::{HttpError, Route, Scope, params::Params, paths},
     node::Node,
 };
 
@@ -289,9 +289,10 @@ fn cids(request: &PinsRequest) -> Result<Vec<Cid>, HttpError> {
 /// Pins DAGs in the cluster; answers once the pins are in the log.
 pub async fn add(
     State(node): State<Node>,
-    Json(request): Json<PinsRequest>,
+    Json(mut request): Json<PinsRequest>,
 ) -> Reply<ClusterPinsReply> {
     let cluster = &node.online()?.cluster;
+    paths::replace_references(&node, request.cids.iter_mut().collect()).await?;
     let pool = request.pool()?;
     let roots = cids(&request)?;
 
@@ -372,13 +373,40 @@ pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPins
     }))
 }
 
+/// The pin of a root; or else that of its other spelling, or of a version with these files.
+async fn find_pin(node: &Node, root: Cid) -> Result<Option<PinDetails>, HttpError> {
+    let cluster = &node.online()?.cluster;
+    for root in [root].into_iter().chain(paths::other_spelling(&root)) {
+        if let Some(details) = cluster.pin_details(root).await? {
+            return Ok(Some(details));
+        }
+    }
+
+    match node.registry().versions_of(&root).await?.first() {
+        Some(id) => Ok(cluster.pin_details(*id).await?),
+        None => Ok(None),
+    }
+}
+
+/// The spelling of a root that the cluster pins: its own, unless only the other one is pinned.
+pub(super) async fn pinned_spelling(node: &Node, root: Cid) -> Result<Cid, HttpError> {
+    let cluster = &node.online()?.cluster;
+    let Some(other) = paths::other_spelling(&root) else {
+        return Ok(root);
+    };
+
+    let is_other = Box::pin(cluster.pin_status(other)).await?.is_some()
+        && Box::pin(cluster.pin_status(root)).await?.is_none();
+    Ok(if is_other { other } else { root })
+}
+
 /// Where the copies of a pin are.
 pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasReply> {
     let cluster = &node.online()?.cluster;
     let text = params
         .text("cid")
         .ok_or_else(|| HttpError::invalid("missing parameter `cid`: the root of a pin"))?;
-    let cid = cid::parse(text)?;
+    let named = paths::resolve_cid(&node, text).await?;
     let wait_ms = params
         .text("wait_ms")
         .map(str::parse)
@@ -388,7 +416,7 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
         })?;
 
     let details = async || {
-        cluster.pin_details(cid).await?.ok_or_else(|| {
+        Box::pin(find_pin(&node, named)).await?.ok_or_else(|| {
             HttpError::new(
                 Kind::NotFound,
                 format!("the cluster does not pin {text}; add it with `ipfs-kit cluster pin add`"),
@@ -398,6 +426,7 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
 
     let Some(wait_ms) = wait_ms else {
         let details = details().await?;
+        let cid = details.status.cid;
         let has_tiers = details.has_tiers;
         let parts = details.parts.clone();
 

@@ -35,11 +35,9 @@ pub async fn stat(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Json<NodeStatReply>, HttpError> {
-    let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
-    let stat = rpc::content(&node, &params)?
-        .node_stat(&params.path()?)
-        .await?;
+    let content = rpc::content(&node, &params)?;
+    let stat = content.node_stat(&params.files_path(&node).await?).await?;
 
     Ok(Json(NodeStatReply {
         cid: text.of(&stat.cid),

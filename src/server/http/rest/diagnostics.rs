@@ -13,7 +13,7 @@ use super::Json;
 use crate::{
     base::{Cid, Kind, cid},
     content::mfs::{FilesEntry, FilesPath},
-    http::{HttpError, Route, Scope, params::Params, serving::Daemon},
+    http::{HttpError, Route, Scope, params::Params, paths, serving::Daemon},
     node::{
         Node,
         diagnostics::{Backend, Benchmark, BenchmarkOptions, ContentRoute, RouteStats},
@@ -268,12 +268,15 @@ async fn optimize(
         .flat_map(|list| list.split(','))
         .map(str::trim)
         .filter(|text| !text.is_empty());
-    let cids: Vec<Cid> = named.map(cid::parse).collect::<Result<_, _>>()?;
-    if !(1..=MAX_CIDS).contains(&cids.len()) {
+    let mut texts: Vec<String> = named.map(str::to_owned).collect();
+    if !(1..=MAX_CIDS).contains(&texts.len()) {
         return Err(HttpError::invalid(format!(
             "invalid `cids`: expected 1 to {MAX_CIDS} CIDs, separated by commas"
         )));
     }
+    paths::replace_references(&node, texts.iter_mut().collect()).await?;
+    let cids = texts.iter().map(|text| cid::parse(text));
+    let cids: Vec<Cid> = cids.collect::<Result<_, _>>()?;
 
     let limit = params
         .timeout()?

@@ -10,7 +10,7 @@ use super::Json;
 use crate::{
     base::{cid, heavy},
     content::{EntryKind, Selection, TreeEntry},
-    http::{HttpError, Route, Scope, params::Params, reply, rpc},
+    http::{HttpError, Route, Scope, params::Params, paths, reply, rpc},
     node::Node,
 };
 
@@ -146,8 +146,7 @@ async fn entries(
         }
     };
 
-    let names = params.names(&node)?;
-    let path = Box::pin(names.resolve_path(&request.path)).await?;
+    let path = paths::resolve_files(&node, &params, &request.path).await?;
     let mut resolved =
         matches!(selection, Selection::Itself).then(|| path.to_string().into_bytes());
 

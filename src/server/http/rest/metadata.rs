@@ -16,9 +16,10 @@ use crate::{
     base::{Cid, Kind, cid, heavy, time},
     content::EntryKind,
     dag::DagPath,
-    http::{HttpError, Route, Scope, params::Params},
+    http::{HttpError, Route, Scope, params::Params, paths},
     metadata::{Entry, Order, Property, Query, Record, media_type},
     node::Node,
+    registry::is_reference,
     store::PinKind,
 };
 
@@ -375,7 +376,10 @@ async fn fill_missing_fields(node: &Node, cid: Cid, record: &mut Record) {
 
 async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpError> {
     let mut records = Vec::with_capacity(request.records.len());
-    for record in request.records {
+    for mut record in request.records {
+        let cids = record.derived_from.iter_mut().chain([&mut record.cid]);
+        paths::replace_references(node, cids.collect()).await?;
+
         let (cid, mut record) = record.read()?;
         fill_missing_fields(node, cid, &mut record).await;
         records.push((cid, Some(record)));
@@ -409,7 +413,7 @@ pub async fn remove(
 ) -> Reply<MetaRemoval> {
     let mut removed = Vec::with_capacity(request.cids.len());
     for text in &request.cids {
-        let cid = cid::parse(text)?;
+        let cid = paths::resolve_cid(&node, text).await?;
         let entries = node.metadata().get(cid).await?;
         if !entries.iter().any(|entry| entry.author == node.peer_id()) {
             let message = format!(
@@ -426,10 +430,28 @@ pub async fn remove(
     Ok(axum::Json(request))
 }
 
-/// The records of all authors about a CID.
+/// The records of all authors about a CID. Those of a version are kept under its id, and are added
+/// for its reference, or for its files if these have none.
 pub async fn get(State(node): State<Node>, params: Params) -> Reply<MetaRecords> {
+    let cid = params.resolved_cid(&node).await?;
+    let mut entries = node.metadata().get(cid).await?;
+
+    let text = params.arg("cid")?;
+    let ids = if is_reference(text) {
+        let location = Box::pin(node.registry().locate(text)).await?;
+        let id = cid::parse(&location.version.id)?;
+        Vec::from_iter(location.path.is_empty().then_some(id))
+    } else if entries.is_empty() {
+        node.registry().versions_of(&cid).await?
+    } else {
+        Vec::new()
+    };
+    for id in ids {
+        entries.extend(node.metadata().get(id).await?);
+    }
+
     Ok(axum::Json(MetaRecords {
-        records: to_replies(node.metadata().get(params.cid()?).await?),
+        records: to_replies(entries),
     }))
 }
 
@@ -503,7 +525,7 @@ pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
 /// Where copies of a CID are: here, at members of the cluster, at providers that the DHT names, and
 /// as records say.
 pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLocations> {
-    let cid = params.cid()?;
+    let cid = params.resolved_cid(&node).await?;
     let online = node.online()?;
     let mut locations: Vec<MetaLocation> = Vec::new();
     let mut add = |peer: String, source: &str| {

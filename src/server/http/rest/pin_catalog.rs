@@ -8,6 +8,7 @@ use std::{
 
 use axum::extract::State;
 use data_encoding::HEXLOWER;
+use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,13 +29,16 @@ use crate::{
         replication::{PinState, Pool},
     },
     config::duration,
-    http::{HttpError, params::Params},
+    http::{HttpError, params::Params, paths},
     names::ContentPath,
     node::Node,
 };
 
 /// The longest lifetime of an expiring pin: its expiry must fit in a JavaScript number.
 const MAX_PIN_TTL: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// Pins of one request that are looked up at once.
+const CONCURRENT_LOOKUPS: usize = 32;
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
@@ -263,7 +267,7 @@ pub(super) async fn add(
     Json(request): Json<AddRequest>,
 ) -> Reply<ClusterPinsReply> {
     let AddRequest {
-        pins,
+        mut pins,
         name,
         labels,
         expire_in,
@@ -296,6 +300,9 @@ pub(super) async fn add(
         None => None,
     };
 
+    if !follow {
+        paths::replace_references(&node, pins.cids.iter_mut().collect()).await?;
+    }
     let mut entries = Vec::new();
     for text in &pins.cids {
         let entry = if follow {
@@ -364,11 +371,12 @@ async fn ended_expiries(
 
 pub(super) async fn remove(
     State(node): State<Node>,
-    Json(request): Json<RemoveRequest>,
+    Json(mut request): Json<RemoveRequest>,
 ) -> Reply<ClusterPinsReply> {
     let cluster = &node.online()?.cluster;
+    paths::replace_references(&node, request.pins.cids.iter_mut().collect()).await?;
     let all = request.all == Some(true);
-    let (paths, roots): (Vec<&String>, Vec<_>) = request
+    let (followed, roots): (Vec<&String>, Vec<_>) = request
         .pins
         .cids
         .iter()
@@ -390,7 +398,7 @@ pub(super) async fn remove(
     let owner = Owner::parse(request.owner.as_deref().unwrap_or(USER));
     refuse_versions(&owner)?;
     if request.name.is_some()
-        && (all || !paths.is_empty() || matches!(owner, Owner::Followed | Owner::Requests(_)))
+        && (all || !followed.is_empty() || matches!(owner, Owner::Followed | Owner::Requests(_)))
     {
         return Err(HttpError::invalid(
             "`name` chooses among the pins of a CID; it cannot be used with `all`, followed names \
@@ -419,7 +427,7 @@ pub(super) async fn remove(
         }
     }
 
-    for path in paths {
+    for path in followed {
         let id = EntryId::new(FOLLOWED, ContentPath::parse(path)?);
         if cluster.entry(id.clone()).await?.is_none() {
             return Err(HttpError::new(
@@ -430,6 +438,17 @@ pub(super) async fn remove(
         cluster.change_catalog(Change::Remove(vec![id])).await?;
     }
 
+    let given = roots;
+    let lookups =
+        stream::iter(given.clone()).map(|root| cluster_pins::pinned_spelling(&node, root));
+    let roots: Vec<Cid> = lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await?;
+    let respelled = given
+        .iter()
+        .zip(&roots)
+        .filter(|(given, root)| given != root);
+    let notes = respelled.map(|(given, root)| format!("{given} was pinned as {root}"));
+    let notes = notes.collect();
+
     match &request.name {
         Some(name) => cluster.release_named(&owner, roots, name).await?,
         None if owner == Owner::User => cluster.pin_remove(roots).await?,
@@ -439,15 +458,20 @@ pub(super) async fn remove(
                 .await?
         }
     }
-    changed(request.pins.cids)
+    Ok(axum::Json(ClusterPinsReply {
+        cids: request.pins.cids,
+        next: None,
+        notes,
+    }))
 }
 
 pub(super) async fn update(
     State(node): State<Node>,
-    Json(request): Json<UpdateRequest>,
+    Json(mut request): Json<UpdateRequest>,
 ) -> Reply<ClusterPinsReply> {
+    paths::replace_references(&node, vec![&mut request.from, &mut request.to]).await?;
     let owner = owner(request.owner.as_deref())?.into();
-    let from = cid::parse(&request.from)?;
+    let from = cluster_pins::pinned_spelling(&node, cid::parse(&request.from)?).await?;
     let to = cid::parse(&request.to)?;
 
     node.online()?

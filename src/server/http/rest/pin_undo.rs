@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Json, pin_catalog::EntryReply};
 use crate::{
     base::Cid,
-    http::{HttpError, Route, Scope, params::Params},
+    http::{HttpError, Route, Scope, params::Params, paths},
     node::Node,
 };
 
@@ -102,8 +102,9 @@ async fn list(State(node): State<Node>, params: Params) -> Reply<RestorablePins>
 
 async fn restore(
     State(node): State<Node>,
-    Json(request): Json<PinRestoreRequest>,
+    Json(mut request): Json<PinRestoreRequest>,
 ) -> Reply<PinRestoreReply> {
+    paths::replace_references(&node, request.pins.iter_mut().collect()).await?;
     let pinning = node.pinning()?;
     let restored = match (request.forgotten, request.pins.is_empty()) {
         (false, false) => Box::pin(pinning.restore_removed(&request.pins)).await?,

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::Json;
 use crate::{
     content::EntryKind,
-    http::{HttpError, Route, Scope, params::Params},
+    http::{HttpError, Route, Scope, params::Params, paths},
     node::Node,
     registry::{
-        Collection, Diff, Draft, List, Log, Reference, RemovedList, RestoredVersions, Version,
+        Collection, Diff, Draft, List, Location, Log, Reference, RemovedList, RestoredVersions,
+        Version,
     },
 };
 
@@ -35,6 +36,13 @@ pub(super) fn rows() -> Vec<Route> {
             get,
         ))
         .arg("`NAME`, `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID`"),
+        Route::get(
+            "/api/v1/registry/locate",
+            Scope::Read,
+            "Split a path into its version and the rest",
+            locate,
+        )
+        .arg("`dataset:NAME[@VERSION][/PATH]`, or the same with `model:`"),
         of_kind(Route::get(
             "/api/v1/registry/log",
             Scope::Read,
@@ -50,7 +58,8 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .note(
             "Fetches and holds the content, and waits for its copies. A push that equals the \
-             latest version replies with that version.",
+             latest version replies with that version. One that would undo a version after \
+             `based_on` is a conflict.",
         ),
         Route::post(
             "/api/v1/registry/tag",
@@ -161,6 +170,11 @@ async fn get(State(node): State<Node>, params: Params) -> Reply<Version> {
     Ok(axum::Json(node.registry().get(kind, &reference).await?))
 }
 
+async fn locate(State(node): State<Node>, params: Params) -> Reply<Location> {
+    let locating = node.registry().locate(params.arg("path")?);
+    Ok(axum::Json(Box::pin(locating).await?))
+}
+
 async fn log(State(node): State<Node>, params: Params) -> Reply<Log> {
     Ok(axum::Json(
         node.registry()
@@ -179,7 +193,7 @@ async fn diff(State(node): State<Node>, params: Params) -> Reply<Diff> {
 }
 
 async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Reply<Version> {
-    let path = Box::pin(node.name_service().resolve_path(&request.content)).await?;
+    let path = paths::resolve_files(&node, &Params::default(), &request.content).await?;
     let root = node.registry().content_for_push()?.node_stat(&path).await?;
     if !matches!(root.kind, EntryKind::File | EntryKind::Directory) {
         return Err(HttpError::invalid(format!(

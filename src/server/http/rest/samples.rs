@@ -61,9 +61,9 @@ struct SampleRequest {
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
-    let params = params.resolved(&node).await?;
     let content = rpc::content(&node, &params)?;
-    let root = content.node_stat(&params.path()?).await?;
+    let path = params.files_path(&node).await?;
+    let root = content.node_stat(&path).await?;
     if root.kind != EntryKind::Directory {
         return Err(HttpError::invalid(format!(
             "{} is not a directory",

@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Json, session::gateway_url};
 use crate::{
     base::Kind,
-    dag::DagPath,
-    http::{Caller, HttpError, Route, Scope, params::Params, rpc},
+    http::{Caller, HttpError, Route, Scope, params::Params, paths, rpc},
     node::Node,
 };
 
@@ -74,7 +73,7 @@ async fn share(
     };
 
     // Reading the block verifies that the content exists.
-    let shared: DagPath = request.path.parse()?;
+    let shared = paths::resolve_files(&node, &params, &request.path).await?;
     let stat = rpc::content(&node, &params)?.node_stat(&shared).await?;
     let cid = stat.cid;
 

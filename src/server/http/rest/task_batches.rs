@@ -95,7 +95,7 @@ pub(super) async fn submit(
     State(node): State<Node>,
     caller: Caller,
     params: Params,
-    Json(order): Json<BatchOrder>,
+    Json(mut order): Json<BatchOrder>,
 ) -> Result<axum::Json<BatchReply>, HttpError> {
     let count = order.tasks.len();
     if !(1..=MAX_TASKS).contains(&count) {
@@ -103,6 +103,9 @@ pub(super) async fn submit(
             "invalid batch: expected 1 to {MAX_TASKS} tasks, got {count}"
         )));
     }
+
+    let inputs = order.tasks.iter_mut().flat_map(|task| &mut task.input);
+    super::task_scopes::resolve_inputs(&node, &caller, inputs.collect()).await?;
 
     let mut new = Vec::with_capacity(count);
     for (at, task) in order.tasks.iter().enumerate() {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     cluster::model::TaskSpec,
-    http::{Caller, HttpError, Scope, access::Work, params::Params},
+    http::{Caller, HttpError, Scope, access::Work, params::Params, paths},
     node::Node,
 };
 
@@ -19,19 +19,33 @@ pub(super) async fn submit(
     State(node): State<Node>,
     caller: Caller,
     params: Params,
-    Json(order): Json<TaskOrder>,
+    Json(mut order): Json<TaskOrder>,
 ) -> Reply<TaskReply> {
     caller.check_start(&work_of_order(&order))?;
+    resolve_inputs(&node, &caller, order.input.iter_mut().collect()).await?;
     tasks::submit_as(node, order, tasks::is_transient(&params)?).await
 }
 
 pub(super) async fn run(
     node: State<Node>,
     caller: Caller,
-    order: Json<TaskOrder>,
+    Json(mut order): Json<TaskOrder>,
 ) -> Reply<TaskReply> {
-    caller.check_start(&work_of_order(&order.0))?;
-    tasks::run(node, order).await
+    caller.check_start(&work_of_order(&order))?;
+    resolve_inputs(&node, &caller, order.input.iter_mut().collect()).await?;
+    tasks::run(node, Json(order)).await
+}
+
+/// Replaces the inputs of tasks that name a dataset or a model by their CIDs.
+pub(super) async fn resolve_inputs(
+    node: &Node,
+    caller: &Caller,
+    inputs: Vec<&mut String>,
+) -> Result<(), HttpError> {
+    for input in &inputs {
+        caller.check_input(input)?;
+    }
+    paths::replace_references(node, inputs).await
 }
 
 pub(super) async fn retry(

@@ -113,7 +113,7 @@ pub(super) async fn open(
     State(node): State<Node>,
     caller: Caller,
     params: Params,
-    Json(order): Json<StreamOrder>,
+    Json(mut order): Json<StreamOrder>,
 ) -> Result<Response<Body>, HttpError> {
     let count = order.tasks.len() + order.follow.len();
     if !(1..=MAX_TASKS).contains(&count) {
@@ -126,8 +126,10 @@ pub(super) async fn open(
     let mut lines = SelectAll::new();
     let mut valid = Vec::new();
     let mut new = Vec::new();
-    for (index, task) in order.tasks.iter().enumerate() {
-        match task_batches::validate(&caller, task) {
+    for (index, task) in order.tasks.iter_mut().enumerate() {
+        let input = task.input.iter_mut().collect();
+        let resolved = super::task_scopes::resolve_inputs(&node, &caller, input).await;
+        match resolved.and_then(|()| task_batches::validate(&caller, task)) {
             Ok(task) => {
                 let input = task.input.map(|cid| cid.to_string());
                 valid.push((index, task.kind.clone(), input));

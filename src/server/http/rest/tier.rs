@@ -10,7 +10,7 @@ use super::{Json, doctor::Finding};
 use crate::{
     base::{Cid, cid},
     content::Incomplete,
-    http::{HttpError, Route, Scope, params::Params},
+    http::{HttpError, Route, Scope, params::Params, paths},
     node::Node,
     store::{blocks::Amount, pins::OwnerKind},
     tier::{ALERTS, DamagedPack, Tier, TierAlert, TierSpec},
@@ -234,7 +234,7 @@ pub struct CacheTier {
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 impl MoveContent {
-    fn roots(&self) -> Result<Vec<Cid>, HttpError> {
+    async fn roots(&self, node: &Node) -> Result<Vec<Cid>, HttpError> {
         if self.all != self.cids.is_empty() {
             return Err(HttpError::invalid("expected either `cids` or `all`"));
         }
@@ -245,7 +245,10 @@ impl MoveContent {
             )),
             root => Ok(cid::parse(root)?),
         };
-        self.cids.iter().map(parse).collect()
+
+        let mut cids = self.cids.clone();
+        paths::replace_references(node, cids.iter_mut().collect()).await?;
+        cids.iter().map(parse).collect()
     }
 }
 
@@ -273,7 +276,10 @@ async fn remove(State(node): State<Node>, Json(request): Json<RemoveTier>) -> Re
 }
 
 async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
-    let cid = params.args().next().map(|_| params.cid()).transpose()?;
+    let cid = match params.args().next() {
+        Some(_) => Some(params.resolved_cid(&node).await?),
+        None => None,
+    };
     let found = node.tiering().placement(cid).await?;
     let tiers = &node.tiering().tiers;
     let incomplete = node.repo().pins().holds_of(OwnerKind::Recovery)?;
@@ -296,13 +302,13 @@ async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
 async fn archive(State(node): State<Node>, Json(request): Json<MoveContent>) -> Reply<BlockTotal> {
     total(
         node.tiering()
-            .archive(&request.roots()?, request.tier.as_deref())
+            .archive(&request.roots(&node).await?, request.tier.as_deref())
             .await?,
     )
 }
 
 async fn restore(State(node): State<Node>, Json(request): Json<MoveContent>) -> Reply<BlockTotal> {
-    total(node.tiering().restore(&request.roots()?).await?)
+    total(node.tiering().restore(&request.roots(&node).await?).await?)
 }
 
 async fn recover(

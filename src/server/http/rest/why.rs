@@ -10,14 +10,14 @@ use super::{
     cluster_pins::{CopyReply, ReplicasReply},
 };
 use crate::{
-    base::{Cid, cid},
+    base::Cid,
     cluster::{
         Cluster,
         catalog::{Owner, PinDetails},
         holds::ClusterHolds,
         replication::ReplicaState,
     },
-    http::{HttpError, Route, Scope, params::Params},
+    http::{HttpError, Route, Scope, params::Params, paths},
     node::Node,
     store::pins::{OwnerKind, same_root},
 };
@@ -133,11 +133,10 @@ fn inside(cid: &Cid, root: &Cid) -> Option<String> {
 }
 
 async fn why(State(node): State<Node>, params: Params) -> Result<Json<WhyReply>, HttpError> {
-    let cid = cid::parse(
-        params
-            .text("cid")
-            .ok_or_else(|| HttpError::invalid("missing parameter `cid`"))?,
-    )?;
+    let text = params
+        .text("cid")
+        .ok_or_else(|| HttpError::invalid("missing parameter `cid`"))?;
+    let cid = paths::resolve_cid(&node, text).await?;
     let stored = node.repo().blocks().has(&cid).await?;
     let mut reply = WhyReply {
         cid: cid.to_string(),

@@ -9,7 +9,7 @@ use super::{
     form::{self, Args, Form},
 };
 use crate::{
-    base::{Hash, cid, heavy, time},
+    base::{Codec, Hash, heavy, time},
     content::{
         ContentError, EntryKind,
         mfs::{
@@ -17,16 +17,18 @@ use crate::{
             WriteOptions,
         },
     },
-    dag::{cids::CidText, unixfs::Attributes},
+    dag::{DagPath, cids::CidText, unixfs::Attributes},
     http::{
         HttpError,
         model::files::{FlushReply, LsEntry, LsReply, MODE_DIR, MODE_SYMLINK, StatReply, go_mode},
         params::Params,
+        paths,
         reply::{self, StreamType},
         route::{Route, Scope},
     },
     names::ContentPath,
     node::Node,
+    registry::is_reference,
 };
 
 /// The maximum number of directory entries in one chunk of a listing.
@@ -183,14 +185,14 @@ fn path(params: &Params, at: usize, what: &str) -> Result<FilesPath, HttpError> 
     Ok(FilesPath::parse(arg(params, at, what)?).map_err(ContentError::from)?)
 }
 
-/// Resolves a source below a name to an `/ipfs/` path; `None` for any other source. An entry of the
+/// Resolves a source below a name or a version to an `/ipfs/` path; `None` for any other source. An entry of the
 /// tree's own `/ipns` folder takes precedence.
 async fn resolve_name(
     node: &Node,
     params: &Params,
     source: &str,
 ) -> Result<Option<String>, HttpError> {
-    let in_tree = !ContentPath::is_named(source)
+    let in_tree = !is_named(source)
         || source.starts_with('/')
             && (ContentPath::parse(source).is_err()
                 || files(node, params)?.stat(source, false).await.is_ok());
@@ -198,8 +200,16 @@ async fn resolve_name(
         return Ok(None);
     }
 
-    let path = params.names(node)?.resolve_path(source).await?;
+    let path = paths::resolve_files(node, params, source).await?;
     Ok(Some(path.to_string()))
+}
+
+/// Whether a source begins with a name, a version, or a CID that may be the id of a version.
+fn is_named(source: &str) -> bool {
+    let is_cbor = |path: DagPath| path.root.codec() == Codec::DagCbor.code();
+    ContentPath::is_named(source)
+        || is_reference(source)
+        || DagPath::parse(source).is_ok_and(is_cbor)
 }
 
 /// Source and destination. js-ipfs took several sources; here the second would be mistaken for the
@@ -590,7 +600,10 @@ async fn chroot(State(node): State<Node>, params: Params) -> Result<Json<FlushRe
         return Err(HttpError::new(crate::base::Kind::Conflict, message));
     }
 
-    let root = params.args().next().map(cid::parse).transpose()?;
+    let root = match params.args().next() {
+        Some(_) => Some(params.resolved_cid(&node).await?),
+        None => None,
+    };
     let old = files(&node, &params)?.chroot(root).await?;
     Ok(Json(FlushReply {
         cid: old.to_string(),

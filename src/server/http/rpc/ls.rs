@@ -11,7 +11,7 @@ use crate::{
     http::{
         HttpError,
         model::{LsLink, LsObject, LsReply},
-        reply,
+        paths, reply,
     },
     node::Node,
 };
@@ -38,7 +38,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
         heavy::step(arg.len()).await;
         paths.push((
             arg.to_owned(),
-            params.names(&node)?.resolve_path(arg).await?,
+            paths::resolve_files(&node, &params, arg).await?,
         ));
     }
 

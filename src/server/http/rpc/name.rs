@@ -26,6 +26,7 @@ use crate::{
     },
     names::{ContentPath, Name, NameError, PublishOptions, Published, Record, Root},
     node::Node,
+    registry::is_reference,
 };
 
 const RECORD_TYPE: &str = "application/vnd.ipfs.ipns-record";
@@ -269,7 +270,13 @@ async fn publish(
 ) -> Result<Json<PublishReply>, HttpError> {
     let names = params.names(&node)?;
     let text = IdText::of(&params)?;
-    let path = ContentPath::parse(params.arg("ipfs-path")?)?;
+    let path = match params.arg("ipfs-path")? {
+        // Other peers do not know our versions, so the record gets the CID.
+        arg if is_reference(arg) => {
+            ContentPath::parse(&params.files_path(&node).await?.to_string())?
+        }
+        arg => ContentPath::parse(arg)?,
+    };
     let span = |name| {
         params
             .text(name)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::id_text,
-    http::{HttpError, Route, Scope, params::Params, pinning::query, reply},
+    http::{HttpError, Route, Scope, params::Params, paths, pinning::query, reply},
     node::Node,
     pinning::{
         remote::{Remote, Selection, Services},
@@ -145,15 +145,19 @@ fn remote(node: &Node, params: &Params) -> Result<Remote, HttpError> {
     Ok(Services::of(node.repo().dir()).get(name)?)
 }
 
-fn selection(params: &Params) -> Result<Selection, HttpError> {
+async fn selection(node: &Node, params: &Params) -> Result<Selection, HttpError> {
     if params.args().next().is_some() {
         return Err(HttpError::usage(
             "unexpected argument; select pins with `cid` or `name`",
         ));
     }
+
+    let mut texts = Vec::from_iter(query::cid_texts(params)?.map(str::to_owned));
+    paths::replace_references(node, texts.iter_mut().collect()).await?;
+    let cids = texts.iter().map(|text| crate::base::cid::parse(text));
     Ok(Selection {
         name: params.text("name").map(str::to_owned),
-        cids: query::cids(params)?,
+        cids: cids.collect::<Result<_, _>>()?,
         statuses: query::statuses(params)?,
     })
 }
@@ -203,7 +207,7 @@ async fn add(State(node): State<Node>, params: Params) -> Result<Json<RemotePin>
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
-    let pins = remote(&node, &params)?.list(selection(&params)?);
+    let pins = remote(&node, &params)?.list(selection(&node, &params).await?);
     reply::lines(params.trailers, pins.map_ok(RemotePin::from).err_into()).await
 }
 
@@ -211,7 +215,7 @@ async fn remove(State(node): State<Node>, params: Params) -> Result<(), HttpErro
     let remote = remote(&node, &params)?;
     let force = params.flag("force")? == Some(true);
 
-    let mut pins = remote.list(selection(&params)?);
+    let mut pins = remote.list(selection(&node, &params).await?);
     while let Some(pin) = pins.try_next().await? {
         if !force && pins.try_next().await?.is_some() {
             return Err(HttpError::invalid(

@@ -18,6 +18,7 @@ use crate::{
     },
     names::ContentPath,
     node::Node,
+    registry::{files_of, is_reference},
 };
 
 /// Streams the concatenated bytes of files; `offset` and `length` apply to the whole.
@@ -37,10 +38,11 @@ pub async fn cat(
     let limit = number("length")?;
     params.arg("ipfs-path")?;
 
+    let reader = &content;
+    let open = move |path| async move { reader.open(files_of(reader, path).await?).await };
+
     // Find the part of each file that lies in the requested range.
-    let mut files = resolve_all(&params, |path| content.open(path))
-        .await?
-        .boxed();
+    let mut files = resolve_all(&params, open).await?.boxed();
     let mut parts = Vec::new();
     let mut total = 0u64;
     loop {
@@ -84,7 +86,7 @@ pub async fn get(
     let archive = params.flag("archive")?.unwrap_or(false);
     let level = compression_level(&params)?;
     let arg = params.arg("ipfs-path")?;
-    let path = params.names(&node)?.resolve_path(arg).await?;
+    let path = params.files_path(&node).await?;
 
     if let Some(level) = level
         && !archive
@@ -95,7 +97,7 @@ pub async fn get(
     }
 
     let root = content.resolve(&path).await?;
-    let name = if ContentPath::is_named(arg) {
+    let name = if ContentPath::is_named(arg) || is_reference(arg) {
         ContentPath::file_name(arg).to_owned()
     } else {
         path.segments

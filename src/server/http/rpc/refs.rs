@@ -12,11 +12,12 @@ use crate::{
         HttpError,
         model::dag::{PathReply, RefLine},
         params::Params,
-        reply,
+        paths, reply,
         route::{Route, Scope},
     },
     names::ContentPath,
     node::Node,
+    registry::is_reference,
 };
 
 /// This file's rows of the route table.
@@ -142,12 +143,14 @@ async fn resolve(
         }));
     }
 
-    let path = names.resolve_path(name).await?;
+    let path = paths::resolve(&node, &params, name).await?;
     let found = content(&node, &params)?.resolve_path(&path).await?;
 
     // The default is the multibase of the request.
     let text = match params.text("cid-base").unwrap_or_default() {
-        "" if !ContentPath::is_named(name) => CidText::like(DagPath::root_text(name)),
+        "" if !ContentPath::is_named(name) && !is_reference(name) => {
+            CidText::like(DagPath::root_text(name))
+        }
         _ => params.cid_text()?,
     };
     let rest: String = found

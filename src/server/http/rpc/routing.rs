@@ -6,13 +6,14 @@ use futures::{StreamExt, stream};
 
 use super::form::{Args, Form};
 use crate::{
-    base::{Kind, cid, heavy},
+    base::{Kind, heavy},
     content::RefsOptions,
     dag::cids,
     http::{
         HttpError,
         model::{RoutingEvent, RoutingPeer},
         params::Params,
+        paths,
         reply::{self, StreamType},
     },
     net::ProviderRecord,
@@ -34,7 +35,7 @@ pub async fn find_providers(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Response<Body>, HttpError> {
-    let cid = params.cid()?;
+    let cid = params.resolved_cid(&node).await?;
     let limit = params
         .number("num-providers")?
         .unwrap_or(DEFAULT_PROVIDERS)
@@ -94,7 +95,7 @@ pub async fn provide(
     let mut cids = Vec::new();
     for text in params.args() {
         heavy::step(text.len()).await;
-        let cid = cid::parse(text)?;
+        let cid = paths::resolve_cid(&node, text).await?;
         if !node.repo().blocks().has(&cid).await? {
             let message =
                 format!("the block {cid} is not in the repo, so this node cannot provide it");

@@ -49,9 +49,11 @@ use self::{
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
     base::{CollectMap, platform},
+    cluster::model::handlers::CHUNKER,
     cluster::{BoxFuture, model::bundle::Python},
     config::HandlerTable,
     content::{AddOptions, ContentError},
+    dag::Chunking,
 };
 
 /// The time from SIGTERM to SIGKILL, unless the handler has its own.
@@ -353,12 +355,16 @@ async fn kill_orphans(path: &Path) -> Result<(), WorkError> {
 
 /// Adds the content of the output folder.
 async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult, WorkError> {
-    let options = AddOptions {
+    let mut options = AddOptions {
         pin: false,
         hidden: true,
         hold: context.owner.clone(),
         ..AddOptions::default()
     };
+    if let Some(chunker) = context.params.get(CHUNKER) {
+        options.params.chunker = Chunking::parse(chunker).map_err(ContentError::from)?;
+    }
+
     let path = folder.output();
     // Offline, because the runner announces the result.
     let added = context

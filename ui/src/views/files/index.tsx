@@ -74,14 +74,16 @@ export function Files({ params: { path = '/', name } }: { params: Params }) {
 
 function Crumbs({ path }: { path: string }) {
   const names = path.split('/').filter(Boolean)
+  const lead = path.startsWith('/') ? '/' : ''
+  const hasNamespace = lead && !isInTree(path)
   const crumbs = names.map((name, index) => ({
-    name: index === 1 && !isInTree(path) ? short(name) : name,
-    path: `/${names.slice(0, index + 1).join('/')}`,
+    name: index === 1 && hasNamespace ? short(name) : name,
+    path: lead + names.slice(0, index + 1).join('/'),
   }))
   return (
     <nav class="crumbs" aria-label="Path">
       <a href={href('files')}>Home</a>
-      {crumbs.slice(isInTree(path) ? 0 : 1).map(({ name, path }) => (
+      {crumbs.slice(hasNamespace ? 1 : 0).map(({ name, path }) => (
         <a key={path} href={href('files', { path })}>
           {name}
         </a>

@@ -1,15 +1,15 @@
-/** Paths of content: in the files tree, or under `/ipfs/` and `/ipns/`. */
+/** Paths of content: in the files tree, under `/ipfs/` and `/ipns/`, or in a dataset or model. */
 import type { DirectoryEntry } from 'ipfs-kit-sdk'
 import { api, client } from '../../state/session'
 
-export const isInTree = (path: string) => !/^\/ip[fn]s\//.test(path)
+export const isInTree = (path: string) => !/^(\/ip[fn]s\/|dataset:|model:)/.test(path)
 export const join = (folder: string, name: string) => `${folder.replace(/\/$/, '')}/${name}`
 
 /** The path that a user means by a CID, an `ipfs://` address, a gateway's link or a path. */
 export function contentPath(text: string): string {
   const [, space, rest = ''] = /^(?:https?:\/\/[^/]+\/)?(ip[fn]s)(?::\/)?\/([^?#]+)/.exec(text) ?? []
   if (space) return `/${space}/${percentDecoded(rest)}`
-  if (text.startsWith('/')) return text
+  if (/^(\/|dataset:|model:)/.test(text)) return text.replace(/^(\w+:)\/\//, '$1')
   return /^(Qm\w{44}|ba\w{30,})(\/|$)/.test(text) ? `/ipfs/${text}` : `/${text}`
 }
 

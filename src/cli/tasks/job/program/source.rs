@@ -8,7 +8,13 @@ use std::{
 };
 
 use super::{ProgramArgs, failure, requirements::Requirements};
-use crate::{cli::Failure, cluster::model::bundle::Manifest};
+use crate::{
+    cli::Failure,
+    cluster::model::bundle::Manifest,
+    content::IgnoreRules,
+    http::client::survey::{IGNORE_FILE, with_ignore_file},
+    jobs::name_some,
+};
 
 const DEFAULT_ENTRIES: [&str; 3] = ["main.py", "__main__.py", "main"];
 /// How much of an entry point is searched for inline metadata.
@@ -100,11 +106,15 @@ impl Source {
                 .map_err(|error| failure(&entry, error));
         }
 
-        let skipped = link_files(&root, staged)?;
+        let Linked {
+            skipped,
+            ignored,
+            ignored_by_git,
+        } = link_files(&root, staged)?;
         if !entry.exists() {
             return Err(failure(
                 &self.path,
-                "the entry point is hidden or in a virtual environment, so it is not sent",
+                "the entry point is hidden, ignored or in a virtual environment, so it is not sent",
             ));
         }
 
@@ -116,6 +126,17 @@ impl Source {
             }
             notes.push(format!(
                 "the program's dot files and virtual environments are not sent: {names}"
+            ));
+        }
+
+        if !ignored.is_empty() {
+            notes.push(format!("{IGNORE_FILE} leaves out: {}", name_some(&ignored)));
+        }
+        if !ignored_by_git.is_empty() {
+            notes.push(format!(
+                "these are sent although .gitignore names them: {}; to leave them out, copy it to \
+                 {IGNORE_FILE}",
+                name_some(&ignored_by_git)
             ));
         }
 
@@ -145,10 +166,27 @@ fn default_entry(folder: &Path) -> Result<String, Failure> {
     }
 }
 
-/// Mirrors the folders of `root` in `staged`, with links to its files. Returns the skipped paths,
-/// sorted.
-fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
-    let mut skipped = Vec::new();
+/// The paths of a program's folder that the user should hear of, each list sorted.
+#[derive(Default)]
+struct Linked {
+    /// Dot files and virtual environments.
+    skipped: Vec<String>,
+    ignored: Vec<Vec<u8>>,
+    /// Paths that are sent, in a folder without an ignore file. A program may need what Git ignores.
+    ignored_by_git: Vec<Vec<u8>>,
+}
+
+/// Mirrors the folders of `root` in `staged`, with links to its files.
+fn link_files(root: &Path, staged: &Path) -> Result<Linked, Failure> {
+    let rules_of = |name| with_ignore_file(IgnoreRules::default(), &root.join(name), &[]);
+    let rules = rules_of(IGNORE_FILE)?;
+    let git_rules = if root.join(IGNORE_FILE).exists() {
+        IgnoreRules::default()
+    } else {
+        rules_of(".gitignore").unwrap_or_default()
+    };
+
+    let mut found = Linked::default();
     let mut folders = vec![PathBuf::new()];
     let mut count = 0;
 
@@ -164,8 +202,19 @@ fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
                 continue;
             }
             if name.as_encoded_bytes().starts_with(b".") || path.join("pyvenv.cfg").exists() {
-                skipped.push(relative.to_string_lossy().escape_debug().to_string());
+                found
+                    .skipped
+                    .push(relative.to_string_lossy().escape_debug().to_string());
                 continue;
+            }
+
+            let below_root = relative.as_os_str().as_encoded_bytes();
+            if rules.leaves_out_path(below_root, path.is_dir()) {
+                found.ignored.push(below_root.to_vec());
+                continue;
+            }
+            if git_rules.leaves_out_path(below_root, path.is_dir()) {
+                found.ignored_by_git.push(below_root.to_vec());
             }
 
             count += 1;
@@ -190,6 +239,8 @@ fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
         }
     }
 
-    skipped.sort();
-    Ok(skipped)
+    found.skipped.sort();
+    found.ignored.sort();
+    found.ignored_by_git.sort();
+    Ok(found)
 }

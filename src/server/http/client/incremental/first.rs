@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::{Added, ClientError, Run, UploadTerms, blocking, upload};
+use super::{ClientError, Run, UploadTerms, Uploaded, blocking, upload};
 use crate::{
     base::cid,
     content::local::{FileCache, Hashed, Scan},
@@ -62,7 +62,7 @@ impl Run<'_> {
         &self,
         scan: Scan,
         mut cache: FileCache,
-    ) -> Result<Added, ClientError> {
+    ) -> Result<Uploaded, ClientError> {
         let positions: HashMap<&[u8], usize> = scan
             .files
             .iter()
@@ -92,12 +92,16 @@ impl Run<'_> {
         drop(positions);
 
         cache.root = cid::parse(&added.cid).ok();
+        let lists_files = self.incremental.lists_files;
         blocking(move || {
             for (file, hashed) in scan.files.iter().zip(&mut cache.known) {
                 hashed.take_if(|_| !file.is_unchanged());
             }
             cache.save(&scan);
-            Ok(added)
+            Ok(Uploaded {
+                files: lists_files.then(|| cache.listing(&scan)).flatten(),
+                ..added.into()
+            })
         })
         .await
     }

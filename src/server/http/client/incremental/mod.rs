@@ -28,7 +28,7 @@ use crate::{
     },
     content::{
         self, ContentError, Walker,
-        local::{FileCache, LocalDag, Scan, hash_missing},
+        local::{FileCache, ListedFile, LocalDag, Scan, hash_missing},
         stream_closed,
     },
     http::rest::uploads::{UploadReply, UploadRequest, UploadTerms},
@@ -49,6 +49,8 @@ pub struct Incremental {
     pub rehash: bool,
     /// Whether the node runs on this machine.
     pub is_local: bool,
+    /// Fills in [`Uploaded::files`].
+    pub lists_files: bool,
     pub request: UploadRequest,
 }
 
@@ -59,6 +61,7 @@ impl Incremental {
             cache_folder: cache_folder("files"),
             rehash,
             is_local,
+            lists_files: false,
             request,
         }
     }
@@ -71,6 +74,8 @@ pub struct Uploaded {
     /// this owner.
     pub lease_owner: Option<String>,
     pub warnings: Vec<String>,
+    /// The files with their CIDs, if they were asked for and all are known.
+    pub files: Option<Vec<ListedFile>>,
 }
 
 impl From<Added> for Uploaded {
@@ -79,6 +84,7 @@ impl From<Added> for Uploaded {
             added,
             lease_owner: None,
             warnings: Vec::new(),
+            files: None,
         }
     }
 }
@@ -214,7 +220,7 @@ impl Run<'_> {
 
         let (scan, cache) = self.load_cache(scan, import.clone()).await?;
         if self.is_first(&terms, &scan, &cache).await {
-            return Ok(self.add_first(scan, cache).await?.into());
+            return self.add_first(scan, cache).await;
         }
 
         let mut added = Added {
@@ -236,6 +242,7 @@ impl Run<'_> {
         let reply = self
             .call(|| self.request("/api/v1/uploads").arg(root).json(&request))
             .await?;
+        let files = self.incremental.lists_files.then(|| dag.listing());
         let UploadReply {
             lease_owner,
             warnings,
@@ -245,6 +252,7 @@ impl Run<'_> {
             added,
             lease_owner,
             warnings,
+            files: files.flatten(),
         })
     }
 
