@@ -67,15 +67,21 @@ async fn list(
 ) -> String {
     let prefix = query.get("prefix").map_or("", String::as_str);
     let entry = |(key, data): (&String, &Bytes)| {
-        Some(match key.strip_prefix(prefix)?.split_once('/') {
-            Some((folder, _)) => {
-                format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
-            }
-            None => format!(
-                "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>",
-                data.len()
-            ),
-        })
+        let rest = key.strip_prefix(prefix)?;
+        Some(
+            match rest
+                .split_once('/')
+                .filter(|_| query.contains_key("delimiter"))
+            {
+                Some((folder, _)) => {
+                    format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
+                }
+                None => format!(
+                    "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>",
+                    data.len()
+                ),
+            },
+        )
     };
 
     let entries: BTreeSet<String> = objects.lock().unwrap().iter().filter_map(entry).collect();

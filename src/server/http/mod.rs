@@ -16,6 +16,7 @@ pub mod error;
 #[doc(hidden)]
 pub mod guard;
 mod gzip;
+mod hub;
 #[doc(hidden)]
 pub mod log;
 pub mod model;

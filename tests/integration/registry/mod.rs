@@ -2,6 +2,7 @@
 
 mod agreement;
 mod follow;
+mod hub;
 mod poor_links;
 mod references;
 mod undo;

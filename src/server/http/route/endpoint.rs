@@ -18,7 +18,7 @@ use tower::{Layer, ServiceExt, service_fn};
 
 use super::{ReplyBody, Route, Scope, table};
 use crate::{
-    http::{access::Access, error, pinning, rpc},
+    http::{access::Access, error, hub, pinning, rpc},
     node::Node,
 };
 
@@ -66,13 +66,15 @@ pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
         Route::post("(unknown)", Scope::Read, "", error::wrong_method).any_scope()
     });
 
+    static HUB: LazyLock<Vec<Route>> = LazyLock::new(hub::rows);
+
     let endpoint = |route: &'static Route, dialect| Endpoint {
         route,
         dialect,
         access: Some(access.clone()),
     };
     let mut router = crate::http::ui::router();
-    for route in table() {
+    for route in table().iter().chain(HUB.iter()) {
         for path in route.paths() {
             router = router.route(&path, endpoint(route, Dialect::of(&path)).on_method());
         }
