@@ -146,7 +146,7 @@ fn start_log(command: &Subject, context: &Context) {
     let filter = if context.common.verbose {
         "warn,ipfs_kit=debug"
     } else {
-        "warn,fuser=error"
+        content::mount::LOG_FILTER
     };
     output::log(filter);
 }

@@ -159,6 +159,26 @@ def references(node: Node) -> None:
     refused("above 0", *node.command, "mount", first, MOUNT, "--timeout", "0")
 
 
+def access(node: Node) -> None:
+    source = Path("tools")
+    (source / "bin").mkdir(parents=True)
+    (source / "bin/program").write_text("#!/bin/sh\necho ran\n")
+    (source / "bin/program").chmod(0o755)
+    node.kit("dataset", "push", "tools", source)
+
+    def is_open_to_others() -> bool:
+        # The other user could not enter the scratch folder by its path.
+        folder = os.open(".", os.O_RDONLY)
+        Path().chmod(0o755)
+        path = f"/proc/self/fd/{folder}/{MOUNT.name}/program"
+        return subprocess.run(["cat", path], user=65534, pass_fds=[folder], capture_output=True).returncode == 0
+
+    with node.mount("dataset:tools/bin"):
+        assert run(MOUNT / "program") == "ran" and not is_open_to_others()
+    with node.mount("dataset:tools/bin", "--allow-other"):
+        assert is_open_to_others()
+
+
 def missing(node: Node) -> None:
     data = random.Random(2).randbytes(8 * CHUNK)
     cid = node.add({"holed": data, "lost": b"lost", "whole": b"whole"})
@@ -178,14 +198,15 @@ def missing(node: Node) -> None:
     with node.mount(cid, "--timeout", "1s"), (MOUNT / "holed").open("rb", buffering=0) as file:
         raises(errno.EIO, file.readall)
         raises(errno.EIO, (MOUNT / "lost").stat)
-        raises(errno.EIO, lambda: os.listdir(MOUNT))
+        # Names cost only the folder's own block.
+        assert sorted(os.listdir(MOUNT)) == ["holed", "lost", "whole"]
         assert os.pread(file.fileno(), 3 * CHUNK, 0) == data[: 3 * CHUNK]
         assert os.pread(file.fileno(), 4 * CHUNK, 4 * CHUNK) == data[4 * CHUNK :]
         assert chunks[3] in Path("mount.log").read_text()
 
         node.add({"holed": data, "lost": b"lost"})
         eventually("the file is whole", lambda: subprocess.run(["cmp", "-s", "-", file.name], input=data).returncode == 0)
-        assert sorted(os.listdir(MOUNT)) == ["holed", "lost", "whole"]
+        assert (MOUNT / "lost").read_bytes() == b"lost"
 
 
 def restart(node: Node) -> None:
@@ -265,7 +286,7 @@ def full_disk(node: Node) -> None:
 
 
 def main() -> None:
-    cases = {case.__name__: case for case in (tree, parquet, references, missing, restart, memory, unmount, full_disk)}
+    cases = {case.__name__: case for case in (tree, parquet, references, access, missing, restart, memory, unmount, full_disk)}
     names = sys.argv[1:] or list(cases)
     node = Node(5001)
     for name in names:

@@ -4,10 +4,11 @@
 use std::{
     collections::HashMap,
     ffi::OsStr,
-    io::{self, IoSlice},
+    fs::File,
+    io::{self, IoSlice, Write},
     os::unix::ffi::OsStrExt,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -16,8 +17,8 @@ use std::{
 use bytes::Bytes;
 use fuser::{
     Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig,
-    LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyOpen, ReplyStatfs, Request, RequestId,
+    LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyStatfs, Request, RequestId,
 };
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -26,12 +27,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     inodes::{Inode, Inodes},
+    listing::Listing,
+    names_reply::{NameType, NamesReply},
     reader::Reader,
     remote::Remote,
+    small_files::SmallFiles,
 };
 use crate::{
     base::{Tasks, platform},
-    http::rest::entries::{EntryReply, EntrySelection, escape, unescape},
+    dag::DagPath,
+    http::rest::entries::{EntryReply, EntrySelection, EntryType, escape, unescape},
 };
 
 /// How long the kernel may cache a reply. The mounted content is immutable.
@@ -46,7 +51,12 @@ const MAX_NAME_BYTES: u32 = 255;
 /// Number of entries that precede a folder's own: `.` and `..`.
 const DOT_ENTRIES: u64 = 2;
 
-type Listing = Arc<Vec<EntryReply>>;
+/// The listed folders that stay known after they are closed; a program that walks a tree returns to
+/// the outer ones.
+pub const MAX_RECENT_FOLDERS: usize = 16;
+
+/// The FUSE device, which the session provides once it has mounted.
+pub type Device = Arc<OnceLock<File>>;
 
 /// The mounted file system.
 pub struct Mounted {
@@ -62,9 +72,13 @@ pub struct Mounted {
 struct Shared {
     remote: Remote,
     reader: Reader,
+    small_files: SmallFiles,
     inodes: Mutex<Inodes>,
     /// The entries of each open folder, by file handle.
-    listings: Mutex<HashMap<u64, Listing>>,
+    listings: Mutex<HashMap<u64, Arc<Listing>>>,
+    /// The listings by inode number, the most recently used last.
+    recent: Mutex<Vec<(u64, Arc<Listing>)>>,
+    device: Device,
     /// Pending requests, each with the ID of the calling thread and a token that interrupts it.
     waiting: Mutex<HashMap<RequestId, (u32, CancellationToken)>>,
 }
@@ -81,37 +95,64 @@ impl Shared {
         name: String,
     ) -> Result<(Arc<Inode>, Option<EntryReply>), Errno> {
         let parent = self.inode(parent)?;
-        let entry = match parent.only_entry.as_deref() {
-            Some(entry) => (entry.name == name).then(|| entry.clone()),
-            None => self
-                .remote
-                .entries(&parent.address, EntrySelection::Name(name))
-                .await?
-                .pop(),
+        let entry = match (
+            parent.only_entry.as_deref(),
+            self.recent_listing(parent.number),
+        ) {
+            (Some(entry), _) => (entry.name == name).then(|| entry.clone()),
+            (None, Some(listing)) => listing.find(&self.remote, &parent.address, &name).await?,
+            (None, None) => {
+                let entries = self
+                    .remote
+                    .entries(&parent.address, EntrySelection::Name(name));
+                entries.await?.pop()
+            }
         };
         Ok((parent, entry))
     }
 
-    /// Returns a folder and its entries, which are fetched once per handle.
+    fn recent_listing(&self, folder: u64) -> Option<Arc<Listing>> {
+        let mut recent = self.recent.lock();
+        let position = recent.iter().position(|(number, _)| *number == folder)?;
+        recent[position..].rotate_left(1);
+        recent.last().map(|(_, listing)| listing.clone())
+    }
+
+    /// Returns a folder and its names, which are fetched at most once per handle.
     async fn list(
         self: Arc<Self>,
         folder: INodeNo,
         handle: u64,
-    ) -> Result<(Arc<Inode>, Listing), Errno> {
+    ) -> Result<(Arc<Inode>, Arc<Listing>), Errno> {
         let folder = self.inode(folder)?;
-        let cached = self.listings.lock().get(&handle).cloned();
-        let listing = match (cached, folder.only_entry.as_deref()) {
+        let of_handle = self.listings.lock().get(&handle).cloned();
+        let known = of_handle.or_else(|| self.recent_listing(folder.number));
+        let listing = match (known, folder.only_entry.as_deref()) {
             (Some(listing), _) => listing,
-            (None, Some(entry)) => Arc::new(vec![entry.clone()]),
-            (None, None) => Arc::new(
-                self.remote
-                    .entries(&folder.address, EntrySelection::All)
-                    .await?,
-            ),
+            (None, Some(entry)) => Arc::new(Listing::new(vec![entry.clone()], false)),
+            (None, None) => {
+                let links = self.remote.entries(&folder.address, EntrySelection::Links);
+                self.remember_listing(folder.number, links.await?)
+            }
         };
 
         self.listings.lock().insert(handle, listing.clone());
         Ok((folder, listing))
+    }
+
+    fn remember_listing(&self, folder: u64, links: Vec<EntryReply>) -> Arc<Listing> {
+        let mut recent = self.recent.lock();
+        // The last one is the parent, in which the program has just looked this folder up.
+        let before = recent.iter().rev().nth(1);
+        let is_walked = before.is_some_and(|(_, listing)| listing.is_in_use());
+        let listing = Arc::new(Listing::new(links, is_walked));
+
+        if recent.len() == MAX_RECENT_FOLDERS {
+            recent.remove(0);
+        }
+        recent.push((folder, listing.clone()));
+        self.small_files.listed(folder, &listing);
+        listing
     }
 
     async fn read(
@@ -123,63 +164,70 @@ impl Shared {
     ) -> Result<Vec<Bytes>, Errno> {
         let file = self.inode(file)?;
         let end = offset.saturating_add(size.into()).min(file.node.size);
+        if offset < end
+            && let Some(bytes) = self.small_files.read(&file).await
+        {
+            return Ok(vec![bytes.slice(offset as usize..end as usize)]);
+        }
         self.reader.read(handle, &file, offset..end).await
     }
 
-    /// Replies with the entries from `offset` on, as many as fit. `.` and `..` come first.
-    fn fill(
+    /// Replies with the names from `offset` on, as many as fit. `.` and `..` come first.
+    fn send_names(
         &self,
-        mut reply: ReplyDirectoryPlus,
+        request: RequestId,
         folder: &Inode,
-        listing: &[EntryReply],
+        listing: &Listing,
         offset: u64,
-    ) {
-        let mut inodes = self.inodes.lock();
-        for position in offset..listing.len() as u64 + DOT_ENTRIES {
-            let entry = position
-                .checked_sub(DOT_ENTRIES)
-                .map(|index| &listing[index as usize]);
-            let (name, attributes) = match entry {
-                Some(entry) => (unescape(&entry.name), inodes.remember(folder, entry)),
-                None if position == 0 => (
-                    b".".to_vec(),
-                    inodes.attributes(folder.number, &folder.node),
-                ),
-                None => (
-                    b"..".to_vec(),
-                    inodes.attributes(folder.parent, &folder.node),
-                ),
+    ) -> Result<(), Errno> {
+        let mut reply = NamesReply::new(request.0);
+        let inodes = self.inodes.lock();
+        for position in offset..listing.links.len() as u64 + DOT_ENTRIES {
+            let (number, kind, name) = match position.checked_sub(DOT_ENTRIES) {
+                Some(index) => {
+                    let link = &listing.links[index as usize];
+                    let kind = match listing.described(index as usize).unwrap_or(link).kind {
+                        EntryType::File => NameType::File,
+                        EntryType::Directory => NameType::Folder,
+                        EntryType::Symlink => NameType::Link,
+                        EntryType::Unknown => NameType::Unknown,
+                    };
+                    (inodes.number_of(folder, link), kind, unescape(&link.name))
+                }
+                None if position == 0 => (folder.number, NameType::Folder, b".".to_vec()),
+                None => (folder.parent, NameType::Folder, b"..".to_vec()),
             };
 
-            let is_full = reply.add(
-                attributes.ino,
-                position + 1,
-                OsStr::from_bytes(&name),
-                &TTL,
-                &attributes,
-                Generation(0),
-            );
-            if is_full {
-                inodes.forget(attributes.ino, entry.is_some().into());
+            if !reply.add(number, position + 1, kind, &name) {
                 // An empty reply would end the listing.
                 if position == offset {
-                    return reply.error(Errno::ENAMETOOLONG);
+                    return Err(Errno::ENAMETOOLONG);
                 }
                 break;
             }
         }
-        reply.ok();
+        drop(inodes);
+
+        let mut device = self.device.get().ok_or(Errno::EIO)?;
+        device.write_all(&reply.finish()).map_err(|_| Errno::EIO)
     }
 }
 
 impl Mounted {
-    pub fn new(remote: Remote, inodes: Inodes, bytes: u64) -> Mounted {
+    pub fn new(remote: Remote, inodes: Inodes, bytes: u64, device: Device) -> Mounted {
         let tasks = Tasks::new();
+        let root = inodes
+            .get(INodeNo::ROOT)
+            .expect("the root is never forgotten");
+        let root = DagPath::root_text(&root.address).to_owned();
         let shared = Shared {
+            small_files: SmallFiles::new(remote.client.clone(), root, tasks.clone()),
             reader: Reader::new(remote.clone(), tasks.clone()),
             remote,
             inodes: Mutex::new(inodes),
             listings: Mutex::default(),
+            recent: Mutex::default(),
+            device,
             waiting: Mutex::default(),
         };
         Mounted {
@@ -233,9 +281,7 @@ impl Filesystem for Mounted {
         // These two are optimizations, so the mount continues if the kernel refuses them.
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
         let _ = config.set_max_background(MAX_BACKGROUND);
-
-        let added = config.add_capabilities(InitFlags::FUSE_DO_READDIRPLUS);
-        added.map_err(|_| io::Error::other("the kernel's FUSE does not support READDIRPLUS"))
+        Ok(())
     }
 
     /// Interrupts a request only for a terminating signal: programs do not expect a timer or an
@@ -343,20 +389,23 @@ impl Filesystem for Mounted {
         );
     }
 
-    fn readdirplus(
+    fn readdir(
         &self,
         request: &Request,
         folder: INodeNo,
         handle: FileHandle,
         offset: u64,
-        reply: ReplyDirectoryPlus,
+        reply: ReplyDirectory,
     ) {
+        let id = request.request_id();
         self.respond(
             request,
             self.shared.clone().list(folder, handle.0),
-            move |shared, listed| match listed {
-                Ok((folder, listing)) => shared.fill(reply, &folder, &listing, offset),
-                Err(error) => reply.error(error),
+            move |shared, listed| {
+                let sent = listed
+                    .and_then(|(folder, listing)| shared.send_names(id, &folder, &listing, offset));
+                // fuser insists on its own reply. The kernel drops it if it has had one.
+                reply.error(sent.err().unwrap_or(Errno::EIO));
             },
         );
     }

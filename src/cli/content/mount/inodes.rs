@@ -12,7 +12,11 @@ use rustix::process::{getegid, geteuid};
 
 use crate::{
     base::time,
-    http::rest::entries::{EntryReply, EntryType, escape, unescape},
+    cli::content::pull::record::join,
+    http::{
+        client::executables::Executables,
+        rest::entries::{EntryReply, EntryType, escape, unescape},
+    },
 };
 
 const ROOT: u64 = 1;
@@ -26,6 +30,8 @@ pub struct Inode {
     pub parent: u64,
     /// The CID or path that identifies the node in API requests.
     pub address: String,
+    /// The path below the mounted folder.
+    path: Vec<u8>,
     pub node: EntryReply,
     /// The mounted file, if this inode is the synthetic root folder around a single file. `address`
     /// is then that of the file.
@@ -38,12 +44,13 @@ pub struct Inodes {
     /// The modification time of nodes that record none. With a constant, rsync and caches would
     /// mistake two versions of a file for the same one.
     mounted_at: SystemTime,
+    executables: Executables,
     user: u32,
     group: u32,
 }
 
 impl Inodes {
-    pub fn new(address: String, mut node: EntryReply) -> Inodes {
+    pub fn new(address: String, mut node: EntryReply, executables: Executables) -> Inodes {
         let mut only_entry = None;
         if node.kind != EntryType::Directory {
             let name = escape(address.rsplit('/').next().unwrap_or_default().as_bytes());
@@ -63,12 +70,14 @@ impl Inodes {
             number: ROOT,
             parent: ROOT,
             address,
+            path: Vec::new(),
             node,
             only_entry,
         };
         Inodes {
             known: HashMap::from([(ROOT, (Arc::new(root), u64::MAX))]),
             mounted_at: UNIX_EPOCH + Duration::from_millis(time::unix_ms()),
+            executables,
             user: geteuid().as_raw(),
             group: getegid().as_raw(),
         }
@@ -81,9 +90,9 @@ impl Inodes {
             .ok_or(Errno::ESTALE)
     }
 
-    /// Counts a reference to an entry. The inode number is a hash of the path, so it stays the same
-    /// after the kernel forgets the entry.
-    pub fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
+    /// The inode number of an entry. It is a hash of the path, so it stays the same after the kernel
+    /// forgets the entry.
+    pub fn number_of(&self, parent: &Inode, node: &EntryReply) -> u64 {
         let mut hasher = DefaultHasher::new();
         (parent.number, &node.name).hash(&mut hasher);
 
@@ -94,6 +103,17 @@ impl Inodes {
             .is_some_and(|(other, _)| other.parent != parent.number || other.node.name != node.name)
         {
             number += 1;
+        }
+        number
+    }
+
+    /// Counts a reference to an entry.
+    pub fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
+        let number = self.number_of(parent, node);
+        let path = join(&parent.path, &unescape(&node.name)).to_vec();
+        let mut node = node.clone();
+        if node.kind == EntryType::File && self.executables.contains(&path) {
+            node.mode.get_or_insert(0o755);
         }
 
         let (_, references) = self.known.entry(number).or_insert_with(|| {
@@ -106,6 +126,7 @@ impl Inodes {
                     number,
                     parent: parent.number,
                     address,
+                    path,
                     node: node.clone(),
                     only_entry: None,
                 }),
@@ -113,7 +134,7 @@ impl Inodes {
             )
         });
         *references += 1;
-        self.attributes(number, node)
+        self.attributes(number, &node)
     }
 
     /// Releases `count` references, and removes the inode when none are left.

@@ -1,25 +1,35 @@
 //! `mount`: shows content as a read-only folder, by FUSE (ADR 56).
 //!
-//! `session` mounts and unmounts, `filesystem` answers the kernel from `inodes` and `reader`, and
-//! `remote` calls the API. Invariant: a read returns all of its bytes or an error, since the kernel
-//! takes a short one for the end of the file.
+//! `session` mounts and unmounts, `filesystem` answers the kernel from `inodes`, `listing`, `reader`
+//! and `small_files`, and `remote` calls the API. Invariant: a read returns all of its bytes or an
+//! error, since the kernel takes a short one for the end of the file.
 
 #[cfg(target_os = "linux")]
 mod filesystem;
 #[cfg(target_os = "linux")]
 mod inodes;
 #[cfg(target_os = "linux")]
+mod listing;
+#[cfg(target_os = "linux")]
+mod names_reply;
+#[cfg(target_os = "linux")]
 mod reader;
 #[cfg(target_os = "linux")]
 mod remote;
 #[cfg(target_os = "linux")]
 mod session;
+#[cfg(target_os = "linux")]
+mod small_files;
 
 use std::path::PathBuf;
 
 use clap::Args;
 #[cfg(target_os = "linux")]
 pub use session::run;
+
+/// The warnings that commands show. fuser warns of every optional call that a file system lacks,
+/// and of its reply to a listing, which `filesystem` has sent before it.
+pub const LOG_FILTER: &str = "warn,fuser=error,fuser::reply=off";
 
 /// Runs until Ctrl-C, or until the folder is unmounted.
 #[derive(Args, Debug)]
@@ -33,10 +43,15 @@ Examples:
   ipfs-kit mount CID2 data --timeout 10s"
 )]
 pub struct MountArgs {
-    /// A CID, a path, /ipns/NAME, dataset:NAME@VERSION or model:NAME@VERSION
+    /// A CID, /ipns/NAME, dataset:NAME@VERSION or model:NAME@VERSION, or a path below one
+    #[arg(value_name = "CID[/PATH]")]
     reference: String,
     /// A new or empty folder
     dir: PathBuf,
+    /// Let all users of this machine read the files, such as those of containers and services
+    #[arg(long)]
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+    allow_other: bool,
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -1,32 +1,44 @@
 //! Resolves the reference, mounts it, and unmounts it at a signal.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, os::fd::AsFd, path::Path};
 
-use fuser::{Config, MountOption, Session};
+use fuser::{Config, MountOption, Session, SessionACL};
 
-use super::{MountArgs, filesystem::Mounted, inodes::Inodes, remote::Remote};
+use super::{
+    MountArgs,
+    filesystem::{Device, Mounted},
+    inodes::Inodes,
+    remote::Remote,
+};
 use crate::{
     base::spawn_blocking,
     cli::{
         Context, Failure, Need, content::registry::warn, node::daemon::Stop, reach, upload::failure,
     },
-    http::{Client, rest::entries::unescape},
+    http::{
+        Client,
+        client::{executables::Executables, origin::Base},
+        rest::entries::unescape,
+    },
     names::ContentPath,
-    registry::{Collection, Version},
+    registry::split_reference,
 };
 
 pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
-    let MountArgs { reference, dir } = args;
+    let MountArgs {
+        reference,
+        dir,
+        allow_other,
+    } = args;
     let timeout = context.timeout();
     let timeout = timeout.ok_or_else(|| {
         Failure::new("`mount` needs a `--timeout` above 0, because reads could otherwise hang")
     })?;
 
     let node = reach::node(context, Need::Daemon).await?;
-    let client = node.client().clone();
-    let root = client
-        .entry(&content_path(&client, &reference, context).await?)
-        .await?;
+    let client = node.client().clone().for_poor_link()?;
+    let (path, executables) = content_path(&client, &reference, context).await?;
+    let root = client.entry(&path).await?;
     let address = String::from_utf8_lossy(&unescape(&root.name)).into_owned();
     let bytes = client
         .stat(&address)
@@ -45,23 +57,32 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
         MountOption::NoDev,
         MountOption::DefaultPermissions,
     ];
+    if allow_other {
+        config.acl = SessionACL::All;
+    }
 
     prepare(&dir)?;
     let mut stop = Stop::listen()?;
+    let device = Device::default();
     let mounted = Mounted::new(
         Remote { client, timeout },
-        Inodes::new(address, root),
+        Inodes::new(address, root, executables),
         bytes,
+        device.clone(),
     );
     let mut session = Session::new(mounted, &dir, &config).map_err(|error| {
-        failure(
-            &dir,
-            format!(
-                "failed to mount: {error}; mounting needs /dev/fuse, and either root or the \
-                 fuse3 package"
-            ),
-        )
+        let mut reason = format!(
+            "failed to mount: {error}; mounting needs /dev/fuse, and either root or the fuse3 \
+             package"
+        );
+        if allow_other {
+            reason += ". Without root, `--allow-other` needs `user_allow_other` in /etc/fuse.conf";
+        }
+        failure(&dir, reason)
     })?;
+
+    let own_handle = session.as_fd().try_clone_to_owned();
+    let _ = device.set(own_handle.map_err(|error| failure(&dir, error))?.into());
 
     let mut unmounter = session.unmount_callable();
     let serving = spawn_blocking(move || session.run());
@@ -77,30 +98,26 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     result.map_err(|error| failure(&dir, error))
 }
 
-/// Resolves `dataset:NAME` and `model:NAME` to a CID; validates any other reference as a content
-/// path.
+/// Resolves a version to its CID and its executable files; validates any other reference as a
+/// content path.
 async fn content_path(
     client: &Client,
     reference: &str,
     context: &Context,
-) -> Result<String, Failure> {
-    let Some((kind, name)) = reference
-        .split_once(':')
-        .filter(|(kind, _)| Collection::NAMES.contains(kind))
-    else {
+) -> Result<(String, Executables), Failure> {
+    let Some((kind, name)) = split_reference(reference) else {
         return match ContentPath::parse(reference) {
-            Ok(_) => Ok(reference.into()),
+            Ok(_) => Ok((reference.into(), Executables::default())),
             Err(error) => Err(Failure::new(format!(
                 "{error}; for a dataset or a model, use `dataset:NAME` or `model:NAME`"
             ))),
         };
     };
 
-    let version: Version = client
-        .get_json("/api/v1/registry/version", &[("kind", kind), ("arg", name)])
-        .await?;
-    warn(context, &version.warnings);
-    Ok(version.cid)
+    let location = client.locate_version(kind, name).await?;
+    warn(context, &location.version.warnings);
+    let executables = client.executables(&Base::of(&location)).await?;
+    Ok((location.address(), executables))
 }
 
 /// Creates the folder, or checks that a mount hides nothing in it.
