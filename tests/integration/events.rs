@@ -192,8 +192,10 @@ fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
 
     other.ok(&["connect", &node.address()]);
     let peer = json!({"peer": other.peer});
+    // The dialer may be connected before the listener is.
+    let connected_at = command.has("peer.connected", peer.clone());
     other.stop();
-    assert!(command.has("peer.connected", peer.clone()) < command.has("peer.disconnected", peer));
+    assert!(connected_at < command.has("peer.disconnected", peer));
 
     let cid = add(&node, "pinned");
     let at = command.has("pin.added", json!({"cid": cid}));

@@ -342,6 +342,16 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             ],
         );
         run(&format!("{kind} diff"), &["net@1", "net"]);
+
+        let folder = at(kind);
+        let status = format!("{kind} status");
+        for name in ["weights", "new", ".hidden"] {
+            write_file(&folder.join(name), "edited");
+        }
+        run(&status, &[folder.to_str().unwrap()]);
+        std::fs::remove_file(folder.join("weights")).unwrap();
+        run(&status, &[folder.to_str().unwrap()]);
+
         for version in ["net@1", "net@2"] {
             run(&format!("{kind} rm"), &[version, "--force"]);
             run(&format!("{kind} restore"), &["--list"]);

@@ -601,7 +601,11 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         .map(|master| state_of(&mixed.dir.path().join(master.name)))
         .collect();
     assert_eq!(u64::from(states[0].0), old_level);
-    assert!(states.windows(2).all(|two| two[0] == two[1]), "{states:?}");
+    // The last two may commit more after the first has stopped.
+    assert!(
+        states[1] == states[0] || states[1] == states[2],
+        "{states:?}"
+    );
 
     // A rolling upgrade; the feature level rises after the last master.
     for master in &mut masters {

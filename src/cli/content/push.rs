@@ -55,7 +55,7 @@ pub struct PushArgs {
     /// A name such as iris or acme/resnet-50
     #[arg(value_parser = check_name)]
     name: String,
-    /// A folder, a file, a CID, hf://ORG/REPO[@REVISION] or s3://BUCKET/PREFIX
+    /// A folder, a file, a CID, hf://ORG/REPO@REVISION or s3://BUCKET/PREFIX
     #[arg(value_name = "PATH|CID")]
     path: PathBuf,
     /// A description of the changes

@@ -59,7 +59,16 @@ impl Spread {
             noise(FILES + old, FILE_BYTES),
         )
         .unwrap();
-        self.id = text(&writer.json("dataset push large large"), "id").to_owned();
+
+        // A released build does not record its pushes, so the folder seems outdated after one.
+        let help = writer.run("dataset push --help").stdout;
+        let has_force = String::from_utf8_lossy(&help).contains("--force");
+        let push = if has_force {
+            "dataset push large large --force"
+        } else {
+            "dataset push large large"
+        };
+        self.id = text(&writer.json(push), "id").to_owned();
         self.version += 1;
 
         writer.ok(&format!("dataset rm large@{old}"));
