@@ -226,6 +226,27 @@ def restart(node: Node) -> None:
     node.start()
 
 
+def dead_connections(node: Node) -> None:
+    """As after a change of the machine's address, the packets of all open connections vanish."""
+    files = {str(number): DATA[number:MIB] for number in range(16)}
+    names = list(files)
+
+    def read(name: str) -> bytes:
+        return (MOUNT / name).read_bytes()
+
+    with node.mount(node.add(files), "--api-url", f"http://127.0.0.1:{node.port}"), ThreadPoolExecutor(8) as pool:
+        list(pool.map(read, names[:8]))
+        sockets = run("ss", "-Htn", "state", "established", f"dport = :{node.port}").splitlines()
+        ports = ", ".join(line.split()[2].rpartition(":")[2] for line in sockets)
+        assert ports
+
+        chain = f"type filter hook input priority 0; tcp sport {{ {ports} }} drop; tcp dport {{ {ports} }} drop;"
+        run("nft", f"table ip dead {{ chain input {{ {chain} }}; }}")
+        for name in names[8:]:
+            assert read(name) == files[name]
+        run("nft", "delete table ip dead")
+
+
 def memory(node: Node) -> None:
     """Each open file would keep over 8 MiB of read-ahead."""
     folder = Path("copies")
@@ -286,7 +307,8 @@ def full_disk(node: Node) -> None:
 
 
 def main() -> None:
-    cases = {case.__name__: case for case in (tree, parquet, references, access, missing, restart, memory, unmount, full_disk)}
+    every_case = (tree, parquet, references, access, missing, restart, dead_connections, memory, unmount, full_disk)
+    cases = {case.__name__: case for case in every_case}
     names = sys.argv[1:] or list(cases)
     node = Node(5001)
     for name in names:
