@@ -194,6 +194,28 @@ async fn a_client_has_names_a_gateway_and_datasets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_from_a_moved_folder_says_that_it_was_not_checked() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = builder(&folder.path().join("repo")).start().await.unwrap();
+    let is_unchecked = async |path: &Path, text: &str| {
+        fs::write(path.join("a"), text).unwrap();
+        let options = PushOptions::default().cache_folder(folder.path().join("cache"));
+        let version = node.datasets().push("d", path, options).await.unwrap();
+        version.warnings.concat().contains("was not checked")
+    };
+
+    let first = folder.path().join("first");
+    fs::create_dir(&first).unwrap();
+    assert!(!is_unchecked(&first, "1").await);
+    assert!(!is_unchecked(&first, "2").await);
+
+    let moved = folder.path().join("moved");
+    fs::rename(&first, &moved).unwrap();
+    assert!(is_unchecked(&moved, "3").await);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_starts_once_and_stops_with_its_node() {
     let folder = tempfile::tempdir().unwrap();
     let repo = start_daemon(&folder.path().join("repo")).kill();

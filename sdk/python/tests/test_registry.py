@@ -124,6 +124,27 @@ def test_a_folder_follows_its_dataset_as_on_the_command_line(client, master, tmp
         client.datasets.push("shared", theirs, ignore="gone")
 
 
+def test_a_push_names_the_checks_that_it_could_not_make(client, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    folder = tmp_path / "folder"
+    folder.mkdir()
+    for text in "12":
+        (folder / "a").write_text(text)
+        assert "checked" not in str(client.datasets.push("unchecked", folder)["warnings"])
+
+    moved = folder.rename(tmp_path / "moved")
+    folder.mkdir()
+    for unknown in (moved, folder):
+        (unknown / "a").write_text(unknown.name)
+        with pytest.warns(UserWarning, match="was not checked"):
+            client.datasets.push("unchecked", unknown)
+
+    for number in range(1001):
+        (folder / f"{number}.log").touch()
+    with pytest.warns(UserWarning, match="only 1000 of 1001"):
+        client.datasets.push("unchecked", folder, ignore="*.log")
+
+
 @pytest.mark.parametrize(
     "rules",
     [

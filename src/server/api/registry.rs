@@ -228,8 +228,18 @@ impl Registry {
     async fn commit(&self, content: Pending, draft: Draft) -> Result<Version, ClientError> {
         let client = self.client.for_transfer();
         let no_wait = false;
+        let is_unchecked = content.is_unchecked;
         let committing = client.commit_version(self.kind, content, draft, no_wait);
-        Version::from_reply(committing.await?)
+        let mut version = committing.await?;
+
+        if is_unchecked && version.version > 1 {
+            version.warnings.push(
+                "no pull or push of this name is recorded for this folder, so it was not checked \
+                 for the changes of others"
+                    .into(),
+            );
+        }
+        Version::from_reply(version)
     }
 
     /// Looks up a version.

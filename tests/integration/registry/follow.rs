@@ -175,6 +175,19 @@ fn a_push_does_not_drop_what_a_folder_has_not_got() {
 }
 
 #[test]
+fn a_push_says_when_it_leaves_out_more_paths_than_it_checks() {
+    with_two("a=1", |first, _| {
+        for number in 0..1001 {
+            first.write(&format!("{number}.log=1"));
+        }
+        first.write("a=2");
+
+        let warnings = first.ok("push d --ignore *.log")["warnings"].to_string();
+        assert!(warnings.contains("only 1000 of 1001"), "{warnings}");
+    });
+}
+
+#[test]
 fn an_update_does_not_destroy_the_last_copy_of_a_removed_version() {
     with_two("a=1", |_, second| {
         second.write("only=2");

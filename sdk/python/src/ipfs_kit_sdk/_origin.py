@@ -30,7 +30,8 @@ class Origin:
             return
 
         try:
-            self._stored["versions"] = dict(json.loads(self._file.read_bytes())["versions"])
+            stored = json.loads(self._file.read_bytes())
+            self._stored |= {"versions": dict(stored["versions"]), "inode": stored["inode"]}
         except (ValueError, TypeError, KeyError) as error:
             raise IPFSError(f"{self._file}: this record of the version in {folder} is damaged ({error}); delete it") from None
 
@@ -38,6 +39,10 @@ class Origin:
         """The last version of `KIND:NAME` that the folder had."""
         base: Json | None = self._stored["versions"].get(name)
         return base
+
+    def may_be_of_another_folder(self) -> bool:
+        """Whether another folder may have taken this path since the last pull or push."""
+        return self._stored.get("inode") != self._inode
 
     def save(self, version: Json, *, path: str = "", is_pushed: bool = False) -> None:
         name = version["reference"].partition("@")[0]

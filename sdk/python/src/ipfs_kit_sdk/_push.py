@@ -41,10 +41,19 @@ async def local_path(session: Session, body: Json, path: Path, *, hidden: bool, 
         details["executables"] = executables
     if base and not force:
         details["based_on"] = base["id"]
-        if left_out := _first_paths([*sorted(form.left_out), *sorted(form.ignored)]):
-            details["left_out"] = left_out
+        left_out = [*sorted(form.left_out), *sorted(form.ignored)]
+        if checked := _first_paths(left_out):
+            details["left_out"] = checked
+        if len(checked) < len(left_out):
+            notes.append(
+                f"only {len(checked)} of {len(left_out)} hidden or ignored paths were checked, so this push may drop others"
+                " that the previous version has; compare the two versions"
+            )
 
     pushed = await commit(session, body | {"content": added["Hash"]}, details)
+    is_unknown = origin is not None and (base is None or origin.may_be_of_another_folder())
+    if is_unknown and not force and pushed["version"] > 1:
+        notes.append("no pull or push of this name is recorded for this folder, so it was not checked for the changes of others")
     pushed.setdefault("warnings", []).extend(notes)
     if origin:
         await session.io.offload(partial(origin.save, pushed, is_pushed=True))

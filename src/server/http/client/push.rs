@@ -151,6 +151,7 @@ impl Client {
         let mut warnings = Vec::new();
         let mut executables = Executables::default();
         let mut left_out = Vec::new();
+        let mut left_out_count = 0;
         let mut options = AddOptions {
             // A folder around a single file keeps its name.
             wrap: files.path.is_file(),
@@ -164,6 +165,7 @@ impl Client {
             warnings.extend(survey.warning());
             executables = check_modes(&survey.scan, &mut warnings);
             left_out = first_paths(survey.hidden.iter().chain(&survey.ignored));
+            left_out_count = survey.hidden.len() + survey.ignored.len();
             options.walk = survey.walk.clone();
         }
         options.chunker = self.chunker_of(kind, draft).await?;
@@ -191,6 +193,12 @@ impl Client {
         let based_on = base.filter(|_| !files.force).map(|base| base.id);
         if based_on.is_none() {
             left_out.clear();
+        } else if left_out.len() < left_out_count {
+            uploaded.warnings.push(format!(
+                "only {} of {left_out_count} hidden or ignored paths were checked, so this push \
+                 may drop others that the previous version has; compare the two versions",
+                left_out.len()
+            ));
         }
         Ok(Pending {
             uploaded,
