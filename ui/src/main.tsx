@@ -3,6 +3,8 @@ import 'uplot/dist/uPlot.min.css'
 import './styles/base.css'
 import './styles/parts.css'
 import './styles/views.css'
+import './styles/previews.css'
+import './styles/jobs.css'
 
 import { render } from 'preact'
 import { useState } from 'preact/hooks'

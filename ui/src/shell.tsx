@@ -20,18 +20,20 @@ import type { FunctionComponent } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import { Empty, Heading, IconButton, Notice } from './parts/basics'
 import { Overlays } from './parts/dialog'
+import { lazy } from './parts/lazy'
 import { LiveContext, useLiveSource } from './state/live'
 import { type Params, href, useRoute } from './state/route'
 import { signOut, useSession } from './state/session'
-import { Files } from './views/files'
-import { Jobs } from './views/jobs'
-import { Members } from './views/members'
-import { Network } from './views/network'
 import { Overview } from './views/overview'
-import { Pins } from './views/pins'
-import { Registry } from './views/registry'
-import { Search } from './views/search'
-import { Settings } from './views/settings'
+
+const Files = lazy(async () => (await import('./views/files')).Files)
+const Jobs = lazy(async () => (await import('./views/jobs')).Jobs)
+const Members = lazy(async () => (await import('./views/members')).Members)
+const Network = lazy(async () => (await import('./views/network')).Network)
+const Pins = lazy(async () => (await import('./views/pins')).Pins)
+const Registry = lazy(async () => (await import('./views/registry')).Registry)
+const Search = lazy(async () => (await import('./views/search')).Search)
+const Settings = lazy(async () => (await import('./views/settings')).Settings)
 
 /** A token needs one of a view's scopes. */
 const VIEWS: {

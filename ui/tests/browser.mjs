@@ -1,7 +1,7 @@
 // Chromium on the dashboard of a daemon.
 //   CHROMIUM          the browser, if it is not `chromium` in PATH
 //   SCREENSHOTS=DIR   saves every inspected view at both widths and in both themes
-//   UNEMBEDDED=1      serves the files of the last `npm run build` in place of the binary's
+//   UNEMBEDDED=DIR    serves the files that `npm run build` wrote with the same variable, in place of the binary's
 import assert from 'node:assert/strict'
 import { execSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -48,8 +48,8 @@ export class Dashboard {
     page.on('pageerror', (error) => ui.errors.push(error.stack))
     page.on('request', (request) => request.url().startsWith('http://127.0.0.1:') || ui.errors.push(request.url()))
     if (UNEMBEDDED)
-      await page.route('**/ui/app.*', (route) =>
-        route.fulfill({ path: join(ASSETS, route.request().url().split('/').at(-1)) }),
+      await page.route('**/ui/*.{js,css}', (route) =>
+        route.fulfill({ path: join(UNEMBEDDED, route.request().url().split('/').at(-1)) }),
       )
     ui.url = url
     await (view === undefined ? page.goto(url) : ui.visit(view))
@@ -88,7 +88,7 @@ export class Dashboard {
     }
   }
 
-  /** Fails on a serious finding of axe, and on a page that is wider than the screen. */
+  /** Fails on any finding of axe, and on a page that is wider than the screen. */
   async inspect(name) {
     const { page } = this
     await page.locator('.loading').first().waitFor({ state: 'detached' })
@@ -103,8 +103,7 @@ export class Dashboard {
           .run({ resultTypes: ['violations'], iframes: false, preload: false })
           .then(({ violations }) => ({ violations })),
       )
-      const serious = violations.filter(({ impact }) => impact === 'serious' || impact === 'critical')
-      findings.push(...serious.map(({ id, nodes }) => `${name}, ${look}: ${id} at ${nodes[0].html}`))
+      findings.push(...violations.map(({ id, nodes }) => `${name}, ${look}: ${id} at ${nodes[0].html}`))
       if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth))
         findings.push(`${name}, ${look}: too wide`)
       if (SCREENSHOTS)
