@@ -8,6 +8,7 @@ import {
   LayoutDashboard,
   LogOut,
   type LucideIcon,
+  Menu,
   Pin,
   Search as SearchIcon,
   Server,
@@ -17,7 +18,7 @@ import {
   Workflow,
 } from 'lucide-preact'
 import type { FunctionComponent } from 'preact'
-import { useLayoutEffect, useRef } from 'preact/hooks'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { Empty, Heading, IconButton, Notice } from './parts/basics'
 import { Overlays } from './parts/dialog'
 import { lazy } from './parts/lazy'
@@ -69,21 +70,36 @@ export function Shell({ error }: { error: unknown }) {
   const { view, params } = useRoute()
   const live = useLiveSource()
   const main = useRef<HTMLElement>(null)
+  const menuButton = useRef<HTMLButtonElement>(null)
+  const [isMenuOpen, setMenuOpen] = useState(false)
   const offered = VIEWS.filter(({ scopes }) => scopes.some(can))
   const current = offered.find(({ title }) => !view || title.toLowerCase() === view)
   const isDisconnected = !!error && !(error instanceof IPFSError && error.kind === 'busy')
   useLayoutEffect(() => {
     main.current?.focus({ preventScroll: true })
     scrollTo(0, 0)
-  }, [view, params.id, params.task, params.path, params.cid])
+  }, [view, params.id, params.task, params.path, params.cid, params.name])
+
+  // On a narrow screen the navigation is a menu.
+  useLayoutEffect(() => setMenuOpen(false), [params])
+  const closeOnEscape = ({ key }: KeyboardEvent) => {
+    if (key !== 'Escape' || !isMenuOpen) return
+    setMenuOpen(false)
+    menuButton.current?.focus()
+  }
+
   return (
     <LiveContext.Provider value={{ ...live, isDisconnected }}>
-      <header class="sidebar">
+      <header class="sidebar" onKeyDown={closeOnEscape}>
         <a class="brand" href="#/">
           <img src="icon.svg" alt="" />
           ipfs-kit
         </a>
-        <nav aria-label="Views">
+        <button ref={menuButton} class="menu" aria-expanded={isMenuOpen} onClick={() => setMenuOpen(!isMenuOpen)}>
+          <Menu />
+          Menu
+        </button>
+        <nav aria-label="Views" onClick={() => setMenuOpen(false)}>
           {offered.map(({ title, Icon }) => (
             <a key={title} href={href(title.toLowerCase())} aria-current={title === current?.title && 'page'}>
               <Icon />

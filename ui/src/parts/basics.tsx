@@ -165,11 +165,11 @@ export const Id = ({ id }: { id: string }) => (
   </span>
 )
 
-/** A command or a link to copy. */
-export const Snippet = ({ text }: { text: string }) => (
+/** A command, some lines of code or a link to copy. `label` names the button. */
+export const Snippet = ({ text, label = 'Copy' }: { text: string; label?: string }) => (
   <div class="snippet">
     <code>{text}</code>
-    <CopyButton text={text} label="Copy" />
+    <CopyButton text={text} label={label} />
   </div>
 )
 

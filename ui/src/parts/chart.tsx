@@ -1,4 +1,4 @@
-/** Charts over time. */
+/** Charts, most of them over time. */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
 import { clock } from '../format'
@@ -20,53 +20,32 @@ interface ChartProps {
   unit?: string
 }
 
-export function Chart({ title, times, series, format, unit = '' }: ChartProps) {
+interface Layout extends Pick<uPlot.Options, 'scales' | 'series'> {
+  x: uPlot.Axis
+  y: uPlot.Axis
+}
+
+/**
+ * Draws `data` into the element that gets `frame`, and again when `revision` changes; `layout` is read once.
+ * `pointed` is the index of the values under the pointer.
+ */
+export function usePlot({ x, y, ...layout }: Layout, data: uPlot.AlignedData, revision: unknown) {
   const frame = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot | null>(null)
   const [pointed, setPointed] = useState<number | null>()
+
   useLayoutEffect(() => {
     const element = frame.current!
     const axis = { stroke: COLORS.grey, font: `11px ${getComputedStyle(element).fontFamily}`, ticks: { show: false } }
     const options: uPlot.Options = {
+      ...layout,
       width: element.clientWidth,
       height: HEIGHT,
       legend: { show: false },
       cursor: { y: false, drag: { x: false } },
-      scales: {
-        x: {
-          range: ({ data: [times] }) => {
-            const last = times[times.length - 1] ?? Date.now() / 1000
-            return [Math.min(times[0] ?? last, last - LEAST_SECONDS), last]
-          },
-        },
-        y: { range: (_plot, _least, most) => [0, Math.max(most * 1.15, 2)] },
-      },
       axes: [
-        {
-          ...axis,
-          size: 24,
-          space: 80,
-          grid: { show: false },
-          values: (_, ticks) => ticks.map((time) => clock(time * 1000)),
-        },
-        {
-          ...axis,
-          size: 54,
-          space: 26,
-          incrs: POWERS_OF_TWO,
-          grid: { stroke: `${COLORS.grey}28`, width: 1 },
-          values: (_, ticks) => ticks.map(format),
-        },
-      ],
-      series: [
-        {},
-        ...series.map(({ color }) => ({
-          stroke: color,
-          fill: `${color}22`,
-          width: 2,
-          points: { show: false },
-          paths: uPlot.paths.spline?.(),
-        })),
+        { ...axis, size: 24, grid: { show: false }, ...x },
+        { ...axis, size: 54, grid: { stroke: `${COLORS.grey}28`, width: 1 }, ...y },
       ],
       hooks: { setCursor: [({ cursor }) => setPointed(cursor.idx)] },
     }
@@ -78,7 +57,36 @@ export function Chart({ title, times, series, format, unit = '' }: ChartProps) {
       chart.destroy()
     }
   }, [])
-  useLayoutEffect(() => plot.current?.setData([times, ...series.map(({ values }) => values)]), [times.at(-1)])
+  useLayoutEffect(() => plot.current?.setData(data), [revision])
+
+  return { frame, pointed }
+}
+
+export function Chart({ title, times, series, format, unit = '' }: ChartProps) {
+  const layout: Layout = {
+    scales: {
+      x: {
+        range: ({ data: [times] }) => {
+          const last = times[times.length - 1] ?? Date.now() / 1000
+          return [Math.min(times[0] ?? last, last - LEAST_SECONDS), last]
+        },
+      },
+      y: { range: (_plot, _least, most) => [0, Math.max(most * 1.15, 2)] },
+    },
+    x: { space: 80, values: (_, ticks) => ticks.map((time) => clock(time * 1000)) },
+    y: { space: 26, incrs: POWERS_OF_TWO, values: (_, ticks) => ticks.map(format) },
+    series: [
+      {},
+      ...series.map(({ color }) => ({
+        stroke: color,
+        fill: `${color}22`,
+        width: 2,
+        points: { show: false },
+        paths: uPlot.paths.spline?.(),
+      })),
+    ],
+  }
+  const { frame, pointed } = usePlot(layout, [times, ...series.map(({ values }) => values)], times.at(-1))
 
   const peak = Math.max(0, ...series.flatMap(({ values }) => values.map((value) => value ?? 0)))
   const summary = times[0] ? `${title} since ${clock(times[0] * 1000)}, at most ${format(peak)}${unit}` : title
