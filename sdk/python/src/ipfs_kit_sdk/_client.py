@@ -19,7 +19,7 @@ from ._jobs import task_params
 from ._map import MapCalls
 from ._references import Resolver, is_reference
 from ._registry import AsyncRegistry
-from ._session import PAUSES, Json, Request, Session, words
+from ._session import DEFAULT_REPO, PAUSES, Json, Request, Session, words
 from ._tasks import TaskCalls
 from .errors import InvalidError, NotFoundError, OfflineError, TaskError
 
@@ -65,15 +65,14 @@ class Base:
         if api_url is None and repo is None:
             api_url = env("IPFS_KIT_API_URL") or None
         nodes = [_address.parse(url) for url in ([api_url] if isinstance(api_url, str) else api_url or [])]
-        folder = Path(os.path.expanduser(repo or env("IPFS_KIT_PATH") or "~/.ipfs_kit")).absolute()
+        folder = Path(os.path.expanduser(repo or env("IPFS_KIT_PATH") or DEFAULT_REPO)).absolute()
         io = self._io(os.fspath(ca_file) if ca_file else env("IPFS_KIT_API_CA_FILE"))
         settings = dict(settings or {}) | ({"IPFS_KIT_CONFIG": os.path.abspath(os.path.expanduser(config_path))} if config_path else {})
         if nodes:
             _daemon.warn_unused(settings)
 
         tokens = _tokens(token, nodes)
-        own_repo = None if nodes or tokens else folder
-        self._session = Session(io, nodes or partial(_daemon.locate, folder, start, settings), tokens, timeout, own_repo)
+        self._session = Session(io, nodes or partial(_daemon.locate, folder, start, settings), tokens, timeout, None if nodes else folder)
         self._copy = partial(type(self), api_url, token=token, ca_file=ca_file, timeout=timeout, repo=repo and folder, start=start)
 
     def __call__(self, name: str, /, *args: Any, **kwargs: Any) -> Any:

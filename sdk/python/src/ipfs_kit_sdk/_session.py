@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import httpx
 
-from . import errors
+from . import _trailers, errors
 from ._address import Address
 from ._form import Form
 from ._io import AsyncIO, BlockingIO
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from ._tasks import TaskCalls
 
 Json = dict[str, Any]
+
+DEFAULT_REPO = "~/.ipfs_kit"
 
 # Seconds before each round over the nodes.
 PAUSES = (0, 0.2, 1)
@@ -73,10 +75,12 @@ class Session:
         nodes: list[Address] | Callable[[], Address],
         tokens: str | dict[Address, str],
         timeout: float,
-        own_repo: Path | None,
+        repo: Path | None,
     ) -> None:
-        """`own_repo` is the repo of a client that has neither an address nor a token."""
-        self.own_repo = own_repo
+        """`repo` is that of a client without an address."""
+        self._repo = repo
+        self.own_repo = None if tokens else repo
+        """The repo of a client that has neither an address nor a token."""
         self.io, self.timeout = io, timeout
         self._nodes = nodes
         self._current: Address | None = None
@@ -96,10 +100,16 @@ class Session:
         await self.call(Request("GET /health"))
         node, *_ = await self._candidates(Request("GET /health"), again=False)
         return {
-            "IPFS_KIT_API_URL": f"unix:{node.socket}" if node.socket else node.url,
+            "IPFS_KIT_API_URL": _api_url(node),
             "IPFS_KIT_API_TOKEN": self._token(node),
             "IPFS_KIT_API_CA_FILE": self.io.ca_file or "",
         }
+
+    def command_flags(self) -> list[str]:
+        """The flags with which a pasted command reaches the node that answered last. They have no token."""
+        if self._repo:
+            return [] if self._repo == Path(DEFAULT_REPO).expanduser() else ["--repo", str(self._repo)]
+        return ["--api-url", _api_url(self._current)] if self._current else []
 
     async def pages(self, request: Request, key: str) -> AsyncGenerator[Json, None]:
         while True:
@@ -138,7 +148,7 @@ class Session:
                         response = await self.io.send(node, self._build(node, request, CONNECT_SECONDS))
                     counts.replies += 1
                     counts.waited_seconds += time.monotonic() - began
-                    async with aclosing(self.io.download(response)) as pieces:
+                    async with aclosing(self._body(response)) as pieces:
                         if not response.is_success:
                             raise _refusal(response.status_code, b"".join([piece async for piece in pieces]))
                         if not request.first_node:
@@ -166,6 +176,17 @@ class Session:
                     raise failures[node]
         kinds = {type(failure) for failure in failures.values()}
         raise (kinds.pop() if len(kinds) == 1 else errors.OfflineError)("; ".join(map(str, failures.values())))
+
+    async def _body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+        """The pieces of a reply, and then the error that has ended it, if any."""
+        trailers = _trailers.watch(response)
+        async with aclosing(self.io.download(response)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+        if "x-stream-error" in trailers:
+            kind = trailers.get("x-stream-error-kind", "").strip('"')
+            raise KINDS.get(kind, errors.IPFSError)(trailers["x-stream-error"])
 
     async def _send_if_alive(self, node: Address, request: Request) -> httpx.Response:
         """A frozen or unplugged node closes no connection, and only a second request tells it from one that is working."""
@@ -213,7 +234,7 @@ class Session:
         if path.startswith("/api/v0/"):
             query["block-timeout"] = duration(self.timeout)
         token = self._token(node)
-        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        headers = _trailers.REQUEST_HEADERS | ({"Authorization": f"Bearer {token}"} if token else {})
         silence = None if request.unlimited else self.timeout + GRACE_SECONDS
         return httpx.Request(
             method,
@@ -224,6 +245,10 @@ class Session:
             json=request.body,
             extensions={"timeout": httpx.Timeout(silence, connect=connect_seconds, pool=None).as_dict()},
         )
+
+
+def _api_url(node: Address) -> str:
+    return f"unix:{node.socket}" if node.socket else node.url
 
 
 def decode(body: bytes) -> Any:
