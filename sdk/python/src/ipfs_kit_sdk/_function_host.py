@@ -16,6 +16,22 @@ from types import ModuleType
 from typing import Any
 
 CALL_FILE = "call.pickle"
+# The lines of the caller's code, of which the pickle has only bytecode, by their headings in a traceback.
+SOURCE_FILE = "source.json"
+
+
+class _Unpickler(pickle.Unpickler):
+    def persistent_load(self, value: Any) -> Any:
+        """Sets are written as persistent IDs, which lets the pickler sort them."""
+        return value
+
+
+def _print_with_source(report: traceback.TracebackException) -> None:
+    source_lines = json.loads(Path(__file__).with_name(SOURCE_FILE).read_bytes())
+    for line in "".join(report.format()).splitlines():
+        print(line, file=sys.stderr)
+        if source := source_lines.get(line.strip()):
+            print(f"    {source}", file=sys.stderr)
 
 
 @contextmanager
@@ -27,7 +43,7 @@ def _step(name: str) -> Iterator[None]:
         sys.stdout.flush()
         report = traceback.TracebackException.from_exception(error)
         report.stack[:] = [frame for frame in report.stack if frame.filename != __file__]
-        sys.stderr.writelines(report.format())
+        _print_with_source(report)
 
         # The last line becomes the task's error.
         summary = f"{name}: {type(error).__name__}: {error}"
@@ -119,7 +135,7 @@ def _set_up(function: Callable[..., Any], setup: Callable[..., Any] | None, inpu
 def _load() -> tuple[dict[str, Any], dict[str, Any]]:
     """The call, and the functions and classes of the caller's script that it uses, by name."""
     with Path(__file__).with_name(CALL_FILE).open("rb") as file:
-        unpickler = pickle.Unpickler(file)
+        unpickler = _Unpickler(file)
         return unpickler.load(), unpickler.load()
 
 

@@ -1,23 +1,18 @@
-"""Makes a program of a Python function, and reads its traceback when it has failed."""
+"""Makes a program of a Python function."""
 
 import os
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from . import _function_host, _job_inputs
-from ._session import Request, Session, words
-from .errors import IPFSError
+from ._session import Session, words
 
 Requirements = Sequence[str] | os.PathLike[str]
-
-# How much of the end of a failed task's log is shown.
-MAX_LOG_BYTES = 16 << 10
 
 
 @dataclass
@@ -27,7 +22,8 @@ class Function:
     requirements: Requirements = ()
     inputs: Sequence[str] = ()
     suffix: str = ""
-    _source_lines: dict[str, str] = field(default_factory=dict, init=False)
+    unstable: list[str] = field(default_factory=list, init=False)
+    """After `pack`: why another run may get another bundle."""
 
     def __post_init__(self) -> None:
         if not callable(self.function) or not (self.setup is None or callable(self.setup)):
@@ -41,12 +37,6 @@ class Function:
             program = Path(scratch, "program")
             await session.io.offload(partial(self._write_program, program))
             return await _job_inputs.pack(session, program, parallel, self._requirements_file(Path(scratch)))
-
-    async def traceback(self, session: Session, task: str | None) -> str:
-        """The end of what a task has printed; empty if its worker no longer answers."""
-        with suppress(IPFSError):
-            return self._with_source(await _log_tail(session, task)) if task else ""
-        return ""
 
     def _requirements_file(self, scratch: Path) -> Path | None:
         if isinstance(self.requirements, os.PathLike):
@@ -67,27 +57,4 @@ class Function:
         (folder / "main.py").write_bytes(metadata.encode() + Path(_function_host.__file__).read_bytes())
 
         call = {"function": self.function, "setup": self.setup, "inputs": sorted(self.inputs), "suffix": self.suffix}
-        self._source_lines = _pickling.dump(call, folder / _function_host.CALL_FILE)
-
-    def _with_source(self, log: str) -> str:
-        """Adds the lines of the caller's own code, of which the worker has only bytecode."""
-        lines = []
-        for line in log.splitlines():
-            lines.append(line)
-            if source := self._source_lines.get(line.strip()):
-                lines.append(f"    {source}")
-        return "\n".join(lines)
-
-
-async def _log_tail(session: Session, task: str) -> str:
-    page = await session.call(Request("GET /api/v2/tasks/output", {"id": task}))
-    if page["printed"] > MAX_LOG_BYTES:
-        query = {"id": task, "attempt": page["attempt"], "offset": page["printed"] - MAX_LOG_BYTES}
-        page = await session.call(Request("GET /api/v2/tasks/output", query))
-
-    # A page ends where one of the daemon's log files does.
-    text = str(page["text"])
-    if page["next"] < page["printed"]:
-        query = {"id": task, "attempt": page["attempt"], "offset": page["next"]}
-        text += (await session.call(Request("GET /api/v2/tasks/output", query)))["text"]
-    return text
+        self.unstable = _pickling.dump(call, folder / _function_host.CALL_FILE)

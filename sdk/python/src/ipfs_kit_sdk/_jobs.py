@@ -8,10 +8,11 @@ from contextlib import aclosing
 from typing import TypedDict, Unpack
 
 from . import _records
+from ._failures import job_error
 from ._job_inputs import Source, send_all
 from ._owner import owner_proof
 from ._session import Json, Request, Session, words
-from .errors import OfflineError, TaskError, TimedOutError
+from .errors import OfflineError, TimedOutError
 
 POLL_SECONDS = 20
 PROGRESS_SECONDS = 0.5
@@ -82,7 +83,8 @@ class JobCalls:
                 if done := line.get("done"):
                     _warn_of_notes(done)
                     if failed := done["failed"]:
-                        raise TaskError(f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}", done)
+                        summary = f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}"
+                        raise await job_error(self._session, summary, done)
                     return dict(done)
                 if progress and "progress" in line:
                     progress(line["progress"])
@@ -115,7 +117,7 @@ class JobCalls:
                 _warn_of_notes(job)
                 return job
             if job["state"] in ("failed", "cancelled"):
-                raise TaskError(f"job {id} did not complete: {job['error'] or job['state']}", job)
+                raise await job_error(self._session, f"job {id} did not complete: {job['error'] or job['state']}", job)
             if progress:
                 progress(job)
             if time.monotonic() >= deadline:
@@ -133,9 +135,10 @@ class JobCalls:
         """Removes an ended job, and releases its input and results."""
         await self._session.call(Request("POST /api/v2/jobs/rm", {"id": id}))
 
-    def jobs(self, state: str | None = None) -> AsyncGenerator[Json, None]:
-        """The submitted jobs, the newest first."""
-        return self._session.pages(Request("GET /api/v2/jobs", {"state": state}), "jobs")
+    def jobs(self, state: str | None = None, *, foreground: bool = False) -> AsyncGenerator[Json, None]:
+        """The submitted jobs, the newest first. `foreground` adds the node's latest jobs of `run_job`, `map` and `job run`."""
+        query = {"state": state, "foreground": True} if foreground else {"state": state}
+        return self._session.pages(Request("GET /api/v2/jobs", query), "jobs")
 
     def job_tasks(self, id: str, state: str | None = None) -> AsyncGenerator[Json, None]:
         """A job's tasks, in the order of their submission."""

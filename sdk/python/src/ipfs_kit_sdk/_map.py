@@ -2,17 +2,18 @@
 
 import math
 import os
+import warnings
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any, Unpack
 
-from . import _content, _job_inputs
+from . import _content, _job_inputs, _job_names
 from ._functions import Function, Requirements
 from ._job_inputs import Source
 from ._jobs import JobCalls, JobOptions
 from ._session import Json, Request, Session, duration, words
-from .errors import InvalidError, IPFSError, TaskError
+from .errors import InvalidError, IPFSError
 
 Progress = Callable[[Json], object]
 
@@ -48,7 +49,11 @@ class MapCalls(JobCalls):
         program = Function(function, setup, requirements, list(options.get("inputs") or {}), suffix)
         options["program"] = await program.pack(session, options.get("parallel"))
         options["glob"] = options.get("glob") or ["**"]
-        options.setdefault("name", getattr(function, "__name__", "map"))
+        options["name"] = options.get("name") or _job_names.of_function(function)
+
+        if options.get("reuse") or options.get("refresh") or options.get("push"):
+            for reason in program.unstable:
+                warnings.warn(f"results may not be reused, and each run may push a version: {reason}", stacklevel=2)
 
         stored = await _job_inputs.send(session, over, hidden)
         folder = await _content.stat(session, stored)
@@ -57,14 +62,9 @@ class MapCalls(JobCalls):
         if setup and options.get("chunk") is None:
             options["chunk"] = await _files_per_task(session, folder["cid"], words(options["glob"]))
 
-        try:
-            if progress is True:
-                return await self._run_with_bar(stored, hidden, options)
-            return await self.run_job(over=stored, hidden=hidden, progress=progress or None, **options)
-        except TaskError as error:
-            if log := await program.traceback(session, error.reply["failed"][0]["id"]):
-                raise TaskError(f"{error}\n\nOn the worker:\n{log.rstrip()}", error.reply) from None
-            raise
+        if progress is True:
+            return await self._run_with_bar(stored, hidden, options)
+        return await self.run_job(over=stored, hidden=hidden, progress=progress or None, **options)
 
     async def _run_with_bar(self, over: str, hidden: bool, options: JobOptions) -> Json:
         from tqdm import tqdm

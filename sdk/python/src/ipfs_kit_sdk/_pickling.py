@@ -1,5 +1,6 @@
 """Pickles functions together with the caller's own code that they use."""
 
+import json
 import linecache
 import os
 import re
@@ -16,11 +17,14 @@ from typing import IO, Any
 
 import cloudpickle
 
+from ._function_host import SOURCE_FILE
+from ._stable_pickle import StablePickler
+
 # cloudpickle's list of modules is global.
 _registering = threading.Lock()
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _Pickler(StablePickler):
     """Keeps the names of source files, which cloudpickle drops. Their folders would make equal functions differ."""
 
     def __init__(self, file: IO[bytes]) -> None:
@@ -43,8 +47,8 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         return methodcaller("replace", co_filename=name), (value.replace(co_filename=""),)
 
 
-def dump(value: object, path: Path) -> dict[str, str]:
-    """Writes a pickle, and the library that reads it. Returns the lines of its code by their headings in a traceback."""
+def dump(value: object, path: Path) -> list[str]:
+    """Writes a pickle, the library that reads it, and the lines of its code. Returns why another run may write other bytes."""
     # Only the same version reads it. Sending that also spares a function without requirements the need for uv.
     shutil.copytree(Path(cloudpickle.__file__).parent, path.with_name("cloudpickle"), ignore=shutil.ignore_patterns("__pycache__"))
 
@@ -61,7 +65,9 @@ def dump(value: object, path: Path) -> dict[str, str]:
             pickler.dump(pickler.script_definitions.copy())
         except Exception as error:
             raise TypeError(f"the function uses a value that cannot be sent: {error}; create that in setup=") from error
-    return pickler.source_lines
+
+    path.with_name(SOURCE_FILE).write_text(json.dumps(pickler.source_lines))
+    return sorted(pickler.unstable)
 
 
 def _own_modules() -> Iterable[ModuleType]:

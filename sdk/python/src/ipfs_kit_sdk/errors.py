@@ -41,3 +41,9 @@ class TaskError(IPFSError):
     def __init__(self, message: str, reply: dict[str, Any] | None = None) -> None:
         super().__init__(message)
         self.reply = reply or {}
+        self.files: list[str] = []
+        """Of a job: the input of its first failed task."""
+        self.log = ""
+        """The end of that task's log, as plain text."""
+        self.repeat: str | None = None
+        """A shell command that runs that task's input again."""
