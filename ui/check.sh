@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks the dashboard:  check.sh [source] [peer] [registry] [private] [cluster] [demo]     all by default
+# Checks the dashboard:  check.sh [source] [peer] [previews] [jobs] [registry] [private] [cluster] [demo]     all by default
 # `source` lints it and compares the embedded files with it; the others drive Chromium against daemons of IPFS_KIT_BIN.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
@@ -10,7 +10,7 @@ trap 'echo "dashboard: $verdict"' EXIT
 # Syncs on a busy disk can stall a leader for seconds.
 if [ "$(df --output=avail /dev/shm | tail -n 1)" -gt 2000000 ]; then export TMPDIR=/dev/shm; fi
 cd "$HERE"
-[ $# -gt 0 ] || set -- source peer registry private cluster demo
+[ $# -gt 0 ] || set -- source peer previews jobs registry private cluster demo
 
 [ node_modules/.package-lock.json -nt package-lock.json ] || npm ci --no-audit --no-fund --loglevel=error
 for part in "$@"; do

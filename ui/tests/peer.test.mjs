@@ -23,7 +23,7 @@ const cidInTree = (path) => daemon.run('files', 'stat', '--hash', path)
 
 if (process.env.UNEMBEDDED) console.log('LOUD  the embedded files were not checked: UNEMBEDDED is set')
 test('the binary embeds the built files', { skip: !!process.env.UNEMBEDDED }, async () => {
-  for (const name of readdirSync(ASSETS)) {
+  for (const name of readdirSync(ASSETS).filter((name) => name !== 'list.in')) {
     const served = await (await fetch(ui.url + name.replace('index.html', ''))).text()
     assert.ok(served === readFileSync(join(ASSETS, name), 'utf8'), `${name} differs: build the binary again`)
   }

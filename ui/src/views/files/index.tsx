@@ -1,24 +1,27 @@
 /** Files: the node's files tree, and any content by its CID or name. */
 import type { DirectoryEntry } from 'ipfs-kit-sdk'
-import { File, Folder, FolderOpen, FolderPlus, Link, Pencil, Pin, Radio, Tag, Trash2, Workflow } from 'lucide-preact'
+import { FolderPlus, Link, Pencil, Pin, Radio, Tag, Trash2, Workflow } from 'lucide-preact'
 import { bytes, short } from '../../format'
-import { Card, Empty, Heading, IconButton, Id, Loaded, SearchBox } from '../../parts/basics'
-import { PAGE_ROWS, Pager, Table, usePages } from '../../parts/table'
+import { Card, Heading, IconButton, Id, Loaded, SearchBox } from '../../parts/basics'
 import { useQuery } from '../../state/query'
 import { type Params, go, href } from '../../state/route'
-import { client, useSession } from '../../state/session'
+import { useSession } from '../../state/session'
 import { submitJob } from '../jobs/submit'
 import { addPin } from '../pins/actions'
 import { createFolder, describe, publish, remove, rename } from './actions'
 import { share } from './links'
-import { contentPath, isInTree, join, stat } from './paths'
+import { Listing } from './listing'
+import { contentPath, isInTree, join, parentOf, stat } from './paths'
 import { Preview } from './preview'
 import { DropZone, UploadButtons, Uploads } from './upload'
+
+const hrefBelow = (folder: string) => (path: string) => href('files', { path: path ? join(folder, path) : folder })
 
 export function Files({ params: { path = '/', name } }: { params: Params }) {
   const { can } = useSession()
   const query = useQuery((signal) => stat(path, signal), [path], { once: !isInTree(path) })
   const entry = query.data && { ...query.data, name: name ?? query.data.name }
+  const parent = parentOf(path)
   const isWritable = can('write') && isInTree(path) && entry?.type === 'directory'
   return (
     <>
@@ -60,9 +63,21 @@ export function Files({ params: { path = '/', name } }: { params: Params }) {
           {() =>
             entry &&
             (entry.type === 'directory' ? (
-              <Listing path={path} cid={entry.cid} isWritable={isWritable} />
+              <Listing
+                key={path}
+                cid={entry.cid}
+                hrefOf={hrefBelow(path)}
+                actions={(entry) => <EntryActions entry={entry} folder={path} isWritable={isWritable} />}
+              >
+                {isWritable &&
+                  'Drop files or folders anywhere on this page. Content from the command line is under Pins.'}
+              </Listing>
             ) : (
-              <Preview key={entry.cid} entry={entry} />
+              <Preview
+                key={`${path} ${entry.cid}`}
+                entry={entry}
+                parent={parent ? { path: parent, hrefOf: hrefBelow(parent) } : undefined}
+              />
             ))
           }
         </Loaded>
@@ -128,61 +143,15 @@ function Actions({ entry }: { entry: DirectoryEntry }) {
   )
 }
 
-/** Reads no further than one entry beyond the page. */
-async function readPage(cid: string, first: number, signal: AbortSignal) {
-  const entries = []
-  let index = 0
-  for await (const entry of client.ls(cid, { signal })) {
-    if (entries.length === PAGE_ROWS) return { entries, next: index }
-    if (index++ >= first) entries.push(entry)
-  }
-  return { entries }
-}
-
-function Listing({ path, cid, isWritable }: { path: string; cid: string; isWritable: boolean }) {
+function EntryActions({ entry, folder, isWritable }: { entry: DirectoryEntry; folder: string; isWritable: boolean }) {
   const { can, isPrivate, canPinInCluster } = useSession()
-  const pages = usePages<number>(path)
-  const query = useQuery((signal) => readPage(cid, pages.after ?? 0, signal), [cid, pages.after], { once: true })
+  const { name } = entry
   return (
     <>
-      <Loaded query={query}>
-        {({ entries }) => (
-          <Table
-            rows={entries}
-            rowKey={({ name }) => name}
-            columns={{
-              Name: ({ name, type }) => (
-                <a class="named" href={href('files', { path: join(path, name) })}>
-                  {type === 'directory' ? <Folder class="folder" /> : <File />}
-                  {name}
-                </a>
-              ),
-              CID: ({ cid }) => <Id id={cid} />,
-              Size: ({ type, size }) => type === 'file' && bytes(size),
-              Actions: (entry) => (
-                <>
-                  <IconButton label={`Share ${entry.name}`} icon={Link} onClick={() => share(entry, isPrivate)} />
-                  {can('write') && (
-                    <IconButton label={`Pin ${entry.name}`} icon={Pin} onClick={() => addPin(canPinInCluster, entry)} />
-                  )}
-                  {isWritable && (
-                    <IconButton label={`Rename ${entry.name}`} icon={Pencil} onClick={() => rename(path, entry.name)} />
-                  )}
-                  {isWritable && (
-                    <IconButton label={`Delete ${entry.name}`} icon={Trash2} onClick={() => remove(path, entry.name)} />
-                  )}
-                </>
-              ),
-            }}
-          >
-            <Empty icon={FolderOpen} title="This folder is empty">
-              {isWritable &&
-                'Drop files or folders anywhere on this page. Content from the command line is under Pins.'}
-            </Empty>
-          </Table>
-        )}
-      </Loaded>
-      <Pager pages={pages} next={query.data?.next} />
+      <IconButton label={`Share ${name}`} icon={Link} onClick={() => share(entry, isPrivate)} />
+      {can('write') && <IconButton label={`Pin ${name}`} icon={Pin} onClick={() => addPin(canPinInCluster, entry)} />}
+      {isWritable && <IconButton label={`Rename ${name}`} icon={Pencil} onClick={() => rename(folder, name)} />}
+      {isWritable && <IconButton label={`Delete ${name}`} icon={Trash2} onClick={() => remove(folder, name)} />}
     </>
   )
 }

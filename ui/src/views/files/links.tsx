@@ -1,8 +1,8 @@
 /** Links to content at the gateway, and the dialog that shares them. In a private cluster they are signed, and expire. */
 import type { DirectoryEntry } from 'ipfs-kit-sdk'
-import { useMemo } from 'preact/hooks'
-import { date } from '../../format'
-import { Snippet } from '../../parts/basics'
+import { EyeOff } from 'lucide-preact'
+import { date, shellWord } from '../../format'
+import { Empty, Snippet } from '../../parts/basics'
 import { Field, ask } from '../../parts/dialog'
 import { type Query, useQuery } from '../../state/query'
 import { api, isLoopback, useSession } from '../../state/session'
@@ -19,30 +19,47 @@ const suffix = ({ name, type }: DirectoryEntry) =>
 
 const publicPath = (entry: DirectoryEntry) => `/ipfs/${entry.cid}${suffix(entry)}`
 
-async function sign(entry: DirectoryEntry, ttl_seconds: number, signal?: AbortSignal) {
-  const body = { path: `/ipfs/${entry.cid}`, ttl_seconds }
-  const { path, expires_ms } = await api.call('POST /api/v2/share', { body, signal })
-  return { path: path + suffix(entry), expires_ms }
+const sign = (cid: string, ttl_seconds: number) =>
+  api.call('POST /api/v2/share', { body: { path: `/ipfs/${cid}`, ttl_seconds } })
+
+/** By CID. A link is kept until it nearly expires, because another would restart a video and load pictures again. */
+const keptLinks = new Map<string, { path: Promise<string>; renewAt: number }>()
+
+function signedPath(cid: string): Promise<string> {
+  const kept = keptLinks.get(cid)
+  if (kept && Date.now() < kept.renewAt) return kept.path
+
+  const path = sign(cid, HOUR).then(({ path }) => path)
+  keptLinks.set(cid, { path, renewAt: Date.now() + RENEW_AFTER_MS })
+  path.catch(() => keptLinks.delete(cid))
+  return path
 }
 
-/** The path at which the page itself reads an entry. */
-export function useGatewayPath(entry: DirectoryEntry): Query<string> {
-  const { isPrivate } = useSession()
-  const inputs = [entry.cid, entry.name, isPrivate]
+/** The link at which the page itself reads a CID, followed by `ending`. It needs a gateway and a CID. */
+function useLink(cid: string | undefined, ending: string): Query<string> {
+  const { gateway, isPrivate } = useSession()
+  const linkOf = (path: string) => `${gateway}${path}${ending}`
 
-  // A link is kept until it nearly expires, because another would restart a video.
-  const kept = useMemo(() => ({ path: '', renewAt: 0 }), inputs)
-  const read = async (signal: AbortSignal) => {
-    if (Date.now() >= kept.renewAt) {
-      kept.path = (await sign(entry, HOUR, signal)).path
-      kept.renewAt = Date.now() + RENEW_AFTER_MS
-    }
-    return kept.path
-  }
-
-  const signed = useQuery(read, inputs, { paused: !isPrivate })
-  return isPrivate ? signed : { data: publicPath(entry) }
+  const paused = !isPrivate || !gateway || !cid
+  const signed = useQuery(async () => linkOf(await signedPath(cid!)), [cid, linkOf('')], { paused })
+  if (!gateway || !cid) return {}
+  return isPrivate ? signed : { data: linkOf(`/ipfs/${cid}`) }
 }
+
+export const useEntryLink = (entry: DirectoryEntry) => useLink(entry.cid, suffix(entry))
+
+/** One signature serves everything `below` the folder. */
+export const useFolderLink = (cid?: string) => useLink(cid, '/')
+
+export const below = (folderLink: string, path: string) =>
+  folderLink + path.split('/').map(encodeURIComponent).join('/')
+
+export const NoGateway = ({ path }: { path: string }) => (
+  <Empty icon={EyeOff} title="Previews need the gateway">
+    <p>Set gateway.address and restart the daemon, or fetch the file with:</p>
+    <Snippet text={`ipfs-kit get ${shellWord(path)}`} />
+  </Empty>
+)
 
 export function Links({ address, path, expiresMs }: { address: string; path?: string; expiresMs?: number | null }) {
   const { gateway, isPrivate } = useSession()
@@ -93,8 +110,8 @@ export function share(entry: DirectoryEntry, isPrivate: boolean) {
     ),
     verb: 'Create link',
     async run(values) {
-      const { path, expires_ms } = await sign(entry, Number(values('lifetime')))
-      return <Links address={address} path={path} expiresMs={expires_ms} />
+      const { path, expires_ms } = await sign(entry.cid, Number(values('lifetime')))
+      return <Links address={address} path={path + suffix(entry)} expiresMs={expires_ms} />
     },
   })
 }

@@ -5,6 +5,13 @@ import { api, client } from '../../state/session'
 export const isInTree = (path: string) => !/^(\/ip[fn]s\/|dataset:|model:)/.test(path)
 export const join = (folder: string, name: string) => `${folder.replace(/\/$/, '')}/${name}`
 
+/** Nothing for a CID, a name or a version by itself. */
+export function parentOf(path: string): string | undefined {
+  const parent = path.replace(/\/?[^/]+\/*$/, '')
+  if (isInTree(path)) return parent || '/'
+  return /^(\/ip[fn]s)?$/.test(parent) ? undefined : parent
+}
+
 /** The path that a user means by a CID, an `ipfs://` address, a gateway's link or a path. */
 export function contentPath(text: string): string {
   const [, space, rest = ''] = /^(?:https?:\/\/[^/]+\/)?(ip[fn]s)(?::\/)?\/([^?#]+)/.exec(text) ?? []
@@ -13,7 +20,7 @@ export function contentPath(text: string): string {
   return /^(Qm\w{44}|ba\w{30,})(\/|$)/.test(text) ? `/ipfs/${text}` : `/${text}`
 }
 
-function percentDecoded(text: string): string {
+export function percentDecoded(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

@@ -1,74 +1,80 @@
-/** Shows a file from the gateway's origin, where it cannot reach the API or the token. */
+/** Shows a file. Its bytes come from the gateway's origin, and are never run. `previews/` has a reader for each kind. */
 import type { DirectoryEntry } from 'ipfs-kit-sdk'
 import { Download, ExternalLink, EyeOff } from 'lucide-preact'
+import { useState } from 'preact/hooks'
 import { bytes } from '../../format'
-import { Empty, Loaded, Snippet } from '../../parts/basics'
+import { Choice, Empty, Loaded } from '../../parts/basics'
+import { type RemoteFile, useRemoteFile } from '../../previews/file'
+import { Picture } from '../../previews/gallery'
+import { type Kind, TEXT_KINDS, kindOf } from '../../previews/kinds'
+import { Markdown } from '../../previews/readme'
+import { TextReader } from '../../previews/text'
 import { useQuery } from '../../state/query'
 import { useSession } from '../../state/session'
-import { useGatewayPath } from './links'
+import { NoGateway, below, useEntryLink, useFolderLink } from './links'
+import { stat } from './paths'
 
 const MAX_TEXT_BYTES = 64 * 1024
 
-/** Follows a byte order mark; what is not UTF-8 is taken for Windows-1252. */
-function decode(data: Uint8Array): string {
-  const marked = { '255,254': 'utf-16le', '254,255': 'utf-16be' }[data.subarray(0, 2).join()]
-  try {
-    return new TextDecoder(marked, { fatal: true }).decode(data, { stream: data.length === MAX_TEXT_BYTES })
-  } catch {
-    return new TextDecoder('windows-1252').decode(data)
-  }
+/** The folder that holds a file, for the links and pictures of Markdown. */
+interface ParentFolder {
+  path: string
+  hrefOf: (path: string) => string
 }
 
-async function readBeginning(link: string, size: number, signal: AbortSignal) {
-  const headers: HeadersInit = size > MAX_TEXT_BYTES ? { range: `bytes=0-${MAX_TEXT_BYTES - 1}` } : {}
-  const response = await fetch(link, { headers, signal }).catch(() => {
-    throw new Error(`This browser cannot reach the gateway at ${new URL(link).origin}; see the setting gateway.address`)
-  })
-  if (!response.ok) throw new Error(`The gateway answered ${response.status}: ${await response.text()}`)
-  return {
-    type: response.headers.get('content-type') ?? '',
-    text: decode(new Uint8Array(await response.arrayBuffer())),
-  }
+interface Props {
+  entry: DirectoryEntry
+  parent?: ParentFolder
 }
 
-export function Preview({ entry }: { entry: DirectoryEntry }) {
+async function readBeginning(file: RemoteFile, name: string, signal: AbortSignal) {
+  const { data, type } = await file.readWithType(0, MAX_TEXT_BYTES, signal)
+  const text = new TextReader(file).decode(data)
+  return { type, text, kind: kindOf(name, type, data, text) }
+}
+
+/** Give it a `key` that changes with the file. */
+export function Preview({ entry, parent }: Props) {
   const { gateway } = useSession()
-  const path = useGatewayPath(entry)
-  if (!gateway)
-    return (
-      <Empty icon={EyeOff} title="Previews need the gateway">
-        <p>Set gateway.address and restart the daemon, or fetch the file with:</p>
-        <Snippet text={`ipfs-kit get ${entry.cid}`} />
-      </Empty>
-    )
-  return <Loaded query={path}>{(path) => <Content entry={entry} link={gateway + path} />}</Loaded>
+  const link = useEntryLink(entry)
+  if (!gateway) return <NoGateway path={entry.cid} />
+  return <Loaded query={link}>{(link) => <Content entry={entry} parent={parent} link={link} />}</Loaded>
 }
 
-function Content({ entry, link }: { entry: DirectoryEntry; link: string }) {
-  const query = useQuery((signal) => readBeginning(link, entry.size, signal), [link], { once: true })
+function Content({ entry, parent, link }: Props & { link: string }) {
+  const file = useRemoteFile(entry.cid, entry.size, link)
+  const beginning = useQuery((signal) => readBeginning(file, entry.name, signal), [], { once: true })
+  const [chosen, setChosen] = useState<Kind>()
+  const kind = chosen ?? beginning.data?.kind
+
+  function body({ type, text }: { type: string; text: string }) {
+    if (kind === 'markdown') return parent ? <MarkdownInFolder file={file} parent={parent} /> : <Markdown file={file} />
+    if (kind === 'image') return <Picture source={link} alt={entry.name} />
+    if (kind === 'video') return <video src={link} controls />
+    if (kind === 'audio') return <audio src={link} controls />
+    if (kind === 'other')
+      return (
+        <Empty icon={EyeOff} title={`No preview for ${type}`}>
+          Open or download it.
+        </Empty>
+      )
+    return (
+      <>
+        <pre tabIndex={0}>{text}</pre>
+        {entry.size > MAX_TEXT_BYTES && <small>The first {bytes(MAX_TEXT_BYTES)} are shown.</small>}
+        {type.startsWith('text/html') && (
+          <small>This is the page’s source, since a page can load from other sites. A new tab shows the page.</small>
+        )}
+      </>
+    )
+  }
+
   return (
     <div class="preview">
-      <Loaded query={query}>
-        {({ type, text }) => {
-          if (type.startsWith('image/')) return <img src={link} alt={entry.name} />
-          if (type.startsWith('video/')) return <video src={link} controls />
-          if (type.startsWith('audio/')) return <audio src={link} controls />
-          if (type.startsWith('text/html')) return <iframe src={link} title={entry.name} sandbox="" />
-          if (text.includes('\0') || type === 'application/pdf')
-            return (
-              <Empty icon={EyeOff} title={`No preview for ${type}`}>
-                Open or download it.
-              </Empty>
-            )
-          return (
-            <>
-              <pre tabIndex={0}>{text}</pre>
-              {entry.size > MAX_TEXT_BYTES && <small>The first {bytes(MAX_TEXT_BYTES)} are shown.</small>}
-            </>
-          )
-        }}
-      </Loaded>
       <div class="row">
+        {kind && kind in TEXT_KINDS && (
+          <Choice label="View as" value={kind} options={TEXT_KINDS} onChange={(kind) => setChosen(kind as Kind)} />
+        )}
         <a class="button" href={link} target="_blank" rel="noreferrer">
           <ExternalLink />
           Open in a new tab
@@ -78,6 +84,17 @@ function Content({ entry, link }: { entry: DirectoryEntry; link: string }) {
           Download
         </a>
       </div>
+      <Loaded query={beginning}>{body}</Loaded>
     </div>
+  )
+}
+
+function MarkdownInFolder({ file, parent: { path, hrefOf } }: { file: RemoteFile; parent: ParentFolder }) {
+  const folder = useQuery((signal) => stat(path, signal), [path], { once: true })
+  const link = useFolderLink(folder.data?.cid)
+  return (
+    <Loaded query={folder.data ? link : { error: folder.error }}>
+      {(link) => <Markdown file={file} folder={{ hrefOf, sourceOf: (path) => below(link, path) }} />}
+    </Loaded>
   )
 }
