@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rig import Daemon, eventually, python
+from rig import ROOT, Daemon, eventually, python
 
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
 from ipfs_kit_sdk.compat import IPFSKit
@@ -181,6 +181,25 @@ def test_duckdb_runs_in_the_sandbox(kit: IPFSKit, texts: Path) -> None:
         return duckdb.sql("select 1").fetchall()
 
     assert results(kit, kit.map(query, texts, glob="a.txt", requirements=["duckdb"])) == {"a.txt": "[[1]]"}
+
+
+def test_the_guide_tokenizes_as_printed(kit: IPFSKit, tmp_path: Path) -> None:
+    blocks = (ROOT / "docs/guides/python.md").read_text().split("```")
+    [example] = [block.removeprefix("python") for block in blocks if "def tokenize" in block]
+
+    tokenizer = {
+        "version": "1.0",
+        "truncation": {"max_length": 2, "strategy": "LongestFirst", "stride": 0, "direction": "Right"},
+        "pre_tokenizer": {"type": "Whitespace"},
+        "model": {"type": "WordLevel", "vocab": {"?": 0, "one": 1, "two": 2}, "unk_token": "?"},
+    }
+    (tmp_path / "tokenizer.json").write_text(json.dumps(tokenizer))
+    (tmp_path / "a.txt").write_text("two one three")
+    kit.models.push("minilm", tmp_path / "tokenizer.json", aliases="production")
+    kit.datasets.push("reviews", tmp_path / "a.txt")
+
+    exec(example, {"client": kit})
+    assert json.loads(kit.get("dataset:tokens/a.txt.json")) == [2, 1, 0]
 
 
 def test_mistakes_are_named(kit: IPFSKit, texts: Path) -> None:

@@ -1,5 +1,6 @@
 """Equal code gives an equal bundle in every run of a script, and different code never does."""
 
+import json
 import os
 import subprocess
 import sys
@@ -149,3 +150,12 @@ def test_every_edit_gives_another_bundle(tmp_path: Path) -> None:
 )
 def test_what_differs_between_runs_is_named(tmp_path: Path, value: str, reason: str) -> None:
     assert reason in write_bundles(tmp_path, SCRIPT.replace("twin(1), twin(2)", value), 1, "bundle")
+
+
+def test_a_lambda_is_sent_without_the_rest_of_its_line(tmp_path: Path) -> None:
+    line = 'Function(lambda path: sum(len(part) for part in path.parts) if "ü" else 0) if "a secret" else None'
+    write_bundles(tmp_path, SCRIPT.replace("Function(check)", line), 1, "bundle")
+
+    source_lines = json.loads((tmp_path / "bundle/source.json").read_text()).values()
+    assert "sum(len(part) for part in path.parts)" in "".join(source_lines)
+    assert b"secret" not in b"".join(contents(tmp_path / "bundle"))

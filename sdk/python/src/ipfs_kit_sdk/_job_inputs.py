@@ -7,7 +7,7 @@ import sysconfig
 import warnings
 from pathlib import Path
 
-from . import _daemon, _job_names
+from . import _daemon
 from ._form import Form, hidden_files_warning
 from ._references import is_reference, is_stored
 from ._session import Json, Request, Session
@@ -33,7 +33,6 @@ async def send_all(session: Session, job: Json, hidden: bool) -> Json:
 
     # Programs first: the daemon keeps them for an hour, and other uploads for a minute.
     if "program" in job and (program := _local_path(job["program"])):
-        job.setdefault("name", _job_names.of_program(program))
         job["program"] = await pack(session, program, job.get("parallel"))
     if "then" in job:
         job["then"] = [await step(kind) for kind in job["then"]]

@@ -1,18 +1,12 @@
-"""The default names of jobs. A name is also the message of a pushed version, so it is the same in every run."""
+"""The default names of the jobs of `map`. A name is also the message of a pushed version, so it is the same in every run."""
 
 import os
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 MAX_NAME_BYTES = 128
 _CUT_MARK = "…"
-
-
-def of_program(path: Path) -> str:
-    # `abspath` gives "." a name, and keeps that of a link.
-    return _fitted(os.path.basename(os.path.abspath(path)))
 
 
 def of_function(function: Callable[..., Any]) -> str:

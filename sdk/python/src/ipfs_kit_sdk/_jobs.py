@@ -26,6 +26,7 @@ class JobOptions(TypedDict, total=False):
     inputs: Mapping[str, str] | Mapping[str, Source] | None
     then: Sequence[str]
     glob: Sequence[str]
+    only: str
     chunk: int | None
     parallel: int | None
     name: str

@@ -41,10 +41,25 @@ class _Pickler(StablePickler):
 
         # The brackets keep the worker from quoting a file of its own that has this name.
         name = f"<{os.path.basename(value.co_filename).strip('<>')}>"
-        for _, _, number in value.co_lines():
-            if number and (line := linecache.getline(value.co_filename, number).strip()):
-                self.source_lines[f'File "{name}", line {number}, in {value.co_name}'] = line
+        for number, line in _source_lines(value).items():
+            self.source_lines[f'File "{name}", line {number}, in {value.co_name}'] = line
         return methodcaller("replace", co_filename=name), (value.replace(co_filename=""),)
+
+
+def _source_lines(code: CodeType) -> dict[int, str]:
+    """The code's lines by number. A lambda shares its lines with the caller's other arguments, which are cut off."""
+    columns: dict[int, list[int]] = {}
+    for number, end_number, start, end in code.co_positions():
+        if number and start is not None and end:
+            columns.setdefault(number, []).extend([start, end if end_number == number else sys.maxsize])
+
+    lines = {}
+    for number, bounds in columns.items():
+        line = linecache.getline(code.co_filename, number)
+        if code.co_name.startswith("<"):
+            line = line.encode()[min(bounds) : max(bounds)].decode(errors="replace")
+        lines[number] = line.strip()
+    return lines
 
 
 def dump(value: object, path: Path) -> list[str]:
