@@ -165,11 +165,11 @@ export const Id = ({ id }: { id: string }) => (
   </span>
 )
 
-/** A command, some lines of code or a link to copy. `label` names the button. */
-export const Snippet = ({ text, label = 'Copy' }: { text: string; label?: string }) => (
+/** A command, some lines of code or a link to copy. */
+export const Snippet = ({ text }: { text: string }) => (
   <div class="snippet">
     <code>{text}</code>
-    <CopyButton text={text} label={label} />
+    <CopyButton text={text} label="Copy" />
   </div>
 )
 

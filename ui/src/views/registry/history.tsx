@@ -1,22 +1,38 @@
-/** The versions of one name with their metrics side by side, and the moves of its aliases. */
+/** The versions of one name with their metrics, and the moves of its aliases. */
+import { GitCompareArrows, Tag } from 'lucide-preact'
 import { bytes, date } from '../../format'
-import { Card, Heading, Loaded } from '../../parts/basics'
+import { Card, Heading, IconButton, Loaded } from '../../parts/basics'
 import { PagedTable } from '../../parts/table'
-import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { href } from '../../state/route'
-import { api } from '../../state/session'
-import { type Kind, POLLING, SourceLink, TITLES, type Version, chips, notices, valuesOf, versionHref } from './links'
+import { Aliases, setAlias, useCanTag } from './aliases'
+import {
+  Author,
+  type Kind,
+  POLLING,
+  SourceLink,
+  TITLES,
+  type Version,
+  compareHref,
+  notices,
+  readLog,
+  valuesOf,
+  versionHref,
+} from './links'
+import { MetricCharts, metricNames, rounded } from './metrics'
 
 /** A version's own page has all its metrics. */
 const MAX_METRIC_COLUMNS = 4
 
 function metricColumns(versions: Version[]) {
-  const names = new Set(versions.flatMap(({ metrics }) => [...valuesOf(metrics).keys()]))
-  const shown = [...names].slice(0, MAX_METRIC_COLUMNS)
+  const shown = metricNames(versions).slice(0, MAX_METRIC_COLUMNS)
+  const cell = (name: string) => (version: Version) => {
+    const value = valuesOf<number>(version.metrics).get(name)
+    return value !== undefined && <span title={String(value)}>{rounded(value)}</span>
+  }
 
   // The space keeps a metric that is named like another column from replacing it.
-  return Object.fromEntries(shown.map((name) => [`${name} `, ({ metrics }: Version) => valuesOf(metrics).get(name)]))
+  return Object.fromEntries(shown.map((name) => [`${name} `, cell(name)]))
 }
 
 function targetOf(id: string | null | undefined, versions: Version[]): string {
@@ -25,21 +41,42 @@ function targetOf(id: string | null | undefined, versions: Version[]): string {
   return target ? `moved to @${target.version}` : 'moved to a removed version'
 }
 
-export function History({ kind, name }: { kind: Kind; name: string }) {
-  const { nameOf } = useLive()
-  const query = useQuery(
-    (signal) => api.call('GET /api/v2/registry/log', { query: { kind, arg: name }, signal }),
-    [kind, name],
-    POLLING,
+function CompareLink({ version }: { version: Version }) {
+  const label = `Compare @${version.version} with the version before`
+  return (
+    <a class="button icon" href={compareHref(version)} aria-label={label} title={label}>
+      <GitCompareArrows />
+    </a>
   )
+}
+
+export function History({ kind, name }: { kind: Kind; name: string }) {
+  const canTag = useCanTag()
+  const query = useQuery((signal) => readLog(kind, name, signal), [kind, name], POLLING)
+  const [latest, previous] = query.data?.versions ?? []
   return (
     <>
-      <Heading title={name} about={<a href={href('registry', { kind })}>{TITLES[kind]}</a>} />
+      <Heading title={name} about={<a href={href('registry', { kind })}>{TITLES[kind]}</a>}>
+        {latest && previous && (
+          <a class="button" href={compareHref(latest)}>
+            <GitCompareArrows />
+            Compare versions
+          </a>
+        )}
+      </Heading>
       <Loaded query={query}>
         {({ versions, moves, warnings }) => (
           <>
             {notices(warnings)}
-            <Card title="Versions">
+            <MetricCharts versions={versions} />
+            <Card
+              title="Versions"
+              aside={
+                metricNames(versions).length > MAX_METRIC_COLUMNS && (
+                  <small>With the first {MAX_METRIC_COLUMNS} metrics. A version’s page has all.</small>
+                )
+              }
+            >
               <PagedTable
                 rows={versions}
                 rowKey={({ id }) => id}
@@ -50,7 +87,7 @@ export function History({ kind, name }: { kind: Kind; name: string }) {
                       <small>{message}</small>
                     </>
                   ),
-                  Aliases: ({ aliases }) => chips(aliases),
+                  Aliases: (version) => <Aliases version={version} />,
                   ...metricColumns(versions),
                   'Made from': ({ sources }) =>
                     sources.map((source, index) => (
@@ -60,6 +97,20 @@ export function History({ kind, name }: { kind: Kind; name: string }) {
                     )),
                   Size: ({ size }) => size != null && bytes(size),
                   Pushed: ({ created_ms }) => date(created_ms),
+                  Actions:
+                    (canTag || !!previous) &&
+                    ((version) => (
+                      <>
+                        {version !== versions.at(-1) && <CompareLink version={version} />}
+                        {canTag && (
+                          <IconButton
+                            label={`Set an alias for @${version.version}`}
+                            icon={Tag}
+                            onClick={() => setAlias(version)}
+                          />
+                        )}
+                      </>
+                    )),
                 }}
               />
             </Card>
@@ -71,7 +122,7 @@ export function History({ kind, name }: { kind: Kind; name: string }) {
                   columns={{
                     Alias: ({ alias }) => alias,
                     Change: ({ id }) => targetOf(id, versions),
-                    By: ({ author }) => nameOf(author),
+                    By: ({ author }) => <Author peer={author} />,
                     When: ({ created_ms }) => date(created_ms),
                   }}
                 />

@@ -1,132 +1,132 @@
-/** One version: its metrics, its parameters, and what it was made from, directly or not. */
-import { IPFSError } from 'ipfs-kit-sdk'
-import { FolderOpen } from 'lucide-preact'
-import { date } from '../../format'
-import { Card, Heading, Id, Loaded, Snippet } from '../../parts/basics'
-import { PagedTable } from '../../parts/table'
-import { useLive } from '../../state/live'
+/** One version: its files and README, its copies, how to fetch it, its metrics and parameters, and its lineage. */
+import { FolderOpen, GitCompareArrows, Tag } from 'lucide-preact'
+import { bytes, date } from '../../format'
+import { Card, Heading, Id, Loaded } from '../../parts/basics'
 import { useQuery } from '../../state/query'
-import { contentHref, href } from '../../state/route'
-import { api } from '../../state/session'
-import { type Kind, POLLING, type Source, SourceLink, type Version, chips, notices, split, valuesOf } from './links'
-
-/** Each takes a request. */
-const MAX_ANCESTORS = 100
-
-interface Ancestor {
-  source: Source
-  usedBy: Set<string>
-  /** Null if it was removed; missing for content that is no version. */
-  version?: Version | null
-}
-
-const readVersion = (kind: Kind, name: string, id: string, signal: AbortSignal) =>
-  api.call('GET /api/v2/registry/version', { query: { kind, arg: `${name}@${id}` }, signal })
-
-async function readSource({ cid, reference }: Source, signal: AbortSignal): Promise<Ancestor['version']> {
-  if (!reference) return undefined
-  const { kind, name } = split(reference)
-  try {
-    return await readVersion(kind, name, cid, signal)
-  } catch (error) {
-    if (error instanceof IPFSError && error.status === 404) return null
-    throw error
-  }
-}
-
-/** The nearest first. */
-async function readAncestors(start: Version, signal: AbortSignal): Promise<Ancestor[]> {
-  const found = new Map<string, Ancestor>()
-  const queue = [start]
-  for (const { reference, sources } of queue) {
-    for (const source of sources) {
-      if (!found.has(source.cid) && found.size < MAX_ANCESTORS) {
-        const version = await readSource(source, signal)
-        found.set(source.cid, { source, version, usedBy: new Set() })
-        if (version) queue.push(version)
-      }
-      found.get(source.cid)?.usedBy.add(reference)
-    }
-  }
-  return [...found.values()]
-}
-
-function Lineage({ version }: { version: Version }) {
-  const query = useQuery((signal) => readAncestors(version, signal), [version.id], { once: true })
-  return (
-    <Card title="Lineage">
-      <Loaded query={query}>
-        {(ancestors) => (
-          <PagedTable
-            rows={ancestors}
-            rowKey={({ source }) => source.cid}
-            columns={{
-              Source: ({ source, version }) =>
-                version === null ? `${source.reference} (removed)` : <SourceLink source={source} />,
-              'Used by': ({ usedBy }) => [...usedBy].join(', '),
-              Message: ({ version }) => version?.message,
-            }}
-          >
-            <p class="muted">
-              No sources were recorded. Name them with <code>push --from</code>.
-            </p>
-          </PagedTable>
-        )}
-      </Loaded>
-      {query.data?.length === MAX_ANCESTORS && <small>Only the nearest {MAX_ANCESTORS} sources are shown.</small>}
-    </Card>
-  )
-}
+import { href } from '../../state/route'
+import { FileBrowser } from '../files/browser'
+import { Aliases, setAlias, useCanTag } from './aliases'
+import { Copies } from './copies'
+import { Lineage } from './lineage'
+import {
+  Author,
+  type Kind,
+  NameLinks,
+  POLLING,
+  type Version,
+  compareHref,
+  notices,
+  readLog,
+  readVersion,
+  valuesOf,
+} from './links'
+import { Usage } from './usage'
 
 function Values({ title, values }: { title: string; values: unknown }) {
   const rows = [...valuesOf(values)]
   if (!rows.length) return null
   return (
     <Card title={title}>
-      <PagedTable
-        rows={rows}
-        rowKey={([name]) => name}
-        columns={{ Name: ([name]) => name, Value: ([, value]) => value }}
-      />
+      <dl class="values">
+        {rows.map(([name, value]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>{value}</dd>
+          </div>
+        ))}
+      </dl>
     </Card>
   )
 }
 
-export function VersionPage({ kind, name, id }: { kind: Kind; name: string; id: string }) {
-  const { nameOf } = useLive()
+function About({ version }: { version: Version }) {
+  const { message, aliases, size, author, created_ms } = version
+  return (
+    <Card>
+      {message && <p class="message">{message}</p>}
+      <div class="row">
+        {aliases.length > 0 && (
+          <div>
+            <Aliases version={version} />
+          </div>
+        )}
+        <p class="muted">
+          {size != null && `${bytes(size)} · `}Pushed by <Author peer={author} /> on {date(created_ms)}
+        </p>
+      </div>
+    </Card>
+  )
+}
+
+/** `path` is a file or folder of the version, which gets the whole page. */
+export function VersionPage({ kind, name, id, path }: { kind: Kind; name: string; id: string; path: string }) {
+  const canTag = useCanTag()
   const query = useQuery((signal) => readVersion(kind, name, id, signal), [kind, name, id], POLLING)
-  const title = query.data ? `${query.data.name}@${query.data.version}` : name
+  const log = useQuery((signal) => readLog(kind, name, signal), [kind, name], { once: true, paused: !query.data })
+
+  const version = query.data
+  const title = version ? `${version.name}@${version.version}` : name
+  const others = log.data?.versions.filter((other) => other.id !== version?.id) ?? []
+  // Migrated versions may share a number, which then means neither.
+  const selector = others.some((other) => other.version === version?.version) ? id : String(version?.version)
+
+  const files = version && (
+    <Card title={path ? undefined : 'Files'}>
+      <FileBrowser cid={version.cid} path={path} hrefOf={(path) => href('registry', { kind, name, id, path })} />
+    </Card>
+  )
   return (
     <>
       <Heading
         title={title}
         about={
           <>
-            <a href={href('registry', { kind, name })}>All versions</a> / <Id id={id} />
+            <NameLinks kind={kind} name={name} /> / <Id id={version?.id ?? id} />
           </>
         }
       >
-        {query.data && (
-          <a class="button" href={contentHref(query.data.cid, title)}>
+        {version && (
+          <a class="button" href={href('files', { path: `${kind}:${name}@${selector}${path && `/${path}`}` })}>
             <FolderOpen />
-            Browse
+            Open in Files
           </a>
+        )}
+        {version && others.length > 0 && (
+          <a class="button" href={compareHref(version)}>
+            <GitCompareArrows />
+            Compare
+          </a>
+        )}
+        {version && canTag && (
+          <button onClick={() => setAlias(version)}>
+            <Tag />
+            Set an alias
+          </button>
         )}
       </Heading>
       <Loaded query={query}>
         {(version) => (
           <>
             {notices(version.warnings)}
-            <Card title="About" aside={<div>{chips(version.aliases)}</div>}>
-              {version.message && <p>{version.message}</p>}
-              <p class="muted">
-                Pushed by {nameOf(version.author)} on {date(version.created_ms)}
-              </p>
-              <Snippet text={`ipfs-kit ${kind} pull ${title}`} />
-            </Card>
-            <Values title="Metrics" values={version.metrics} />
-            <Values title="Parameters" values={version.params} />
-            <Lineage version={version} />
+            {path ? (
+              files
+            ) : (
+              <>
+                <About version={version} />
+                <div class="split">
+                  <div class="stack">
+                    <Usage version={version} selector={selector} />
+                    {files}
+                    <Lineage version={version} />
+                  </div>
+                  <div class="stack">
+                    <Copies version={version} />
+                    <Values title="Metrics" values={version.metrics} />
+                    <Values title="Parameters" values={version.params} />
+                  </div>
+                </div>
+              </>
+            )}
           </>
         )}
       </Loaded>

@@ -1,0 +1,102 @@
+/** The aliases of a version, and the dialogs that set, move and remove them. */
+import { X } from 'lucide-preact'
+import { useState } from 'preact/hooks'
+import { IconButton, Loaded } from '../../parts/basics'
+import { Field, ask } from '../../parts/dialog'
+import { useQuery } from '../../state/query'
+import { api, useSession } from '../../state/session'
+import { POLLING, type Version, notices, readLog, split } from './links'
+
+/** Leechers only read the registry. */
+export function useCanTag(): boolean {
+  const { can, role } = useSession()
+  return can('write') && role !== 'leecher'
+}
+
+function tag({ reference, id }: Version, alias: string, remove: boolean) {
+  const { kind, name } = split(reference)
+  return api.call('POST /api/v2/registry/tag', { body: { kind, reference: `${name}@${id}`, alias, remove } })
+}
+
+function effectOf(alias: string, target: Version, versions: Version[]): string {
+  if (!alias) {
+    const inUse = versions.flatMap(({ aliases, version }) => aliases.map((alias) => `${alias} (@${version})`))
+    return inUse.length ? `In use: ${inUse.join(', ')}.` : `${target.name} has no aliases yet.`
+  }
+
+  const holder = versions.find(({ aliases }) => aliases.includes(alias))
+  if (!holder) return `${alias} is a new alias.`
+  if (holder.id === target.id) return `${alias} points to @${target.version} already.`
+  return `${alias} moves from @${holder.version} to @${target.version}.`
+}
+
+/** Reads the aliases itself, since someone else may move one while the dialog is open. */
+function AliasField({ version }: { version: Version }) {
+  const { kind, name } = split(version.reference)
+  const [alias, setTyped] = useState('')
+  const log = useQuery((signal) => readLog(kind, name, signal), [kind, name], POLLING)
+  const others = log.data?.versions.filter(({ id }) => id !== version.id) ?? []
+  return (
+    <>
+      <div onInput={({ target }) => setTyped((target as HTMLInputElement).value.trim())}>
+        <Field
+          name="alias"
+          label="Alias"
+          hint="Such as production; up to 40 letters, digits, dots, dashes and underscores"
+          suggestions={others.flatMap(({ aliases }) => aliases)}
+          required
+        />
+      </div>
+      <Loaded query={log}>
+        {({ versions, warnings }) => (
+          <>
+            {notices(warnings)}
+            <p role="status">{effectOf(alias, version, versions)}</p>
+          </>
+        )}
+      </Loaded>
+    </>
+  )
+}
+
+export function setAlias(version: Version) {
+  ask({
+    title: `Set an alias for ${version.name}@${version.version}`,
+    body: <AliasField version={version} />,
+    verb: 'Set the alias',
+    async run(values) {
+      await tag(version, values('alias'), false)
+      return `${values('alias')} points to @${version.version}`
+    },
+  })
+}
+
+function removeAlias(version: Version, alias: string) {
+  ask({
+    title: `Remove the alias ${alias}?`,
+    body: (
+      <p>
+        It points to @{version.version}, which stays. Programs that ask for {version.name}@{alias} will fail.
+      </p>
+    ),
+    verb: 'Remove',
+    isDestructive: true,
+    run: async () => `${alias} was removed from @${(await tag(version, alias, true)).version}`,
+  })
+}
+
+export function Aliases({ version }: { version: Version }) {
+  const canTag = useCanTag()
+  return (
+    <>
+      {version.aliases.map((alias) => (
+        <span key={alias} class="chip alias">
+          {alias}
+          {canTag && (
+            <IconButton label={`Remove the alias ${alias}`} icon={X} onClick={() => removeAlias(version, alias)} />
+          )}
+        </span>
+      ))}
+    </>
+  )
+}
