@@ -1,4 +1,5 @@
 /** Search: queries of the metadata records. A click on a tag or a type narrows the query. */
+import type { Schemas } from 'ipfs-kit-sdk'
 import { SearchX } from 'lucide-preact'
 import { bytes, count, date, sentence, short } from '../format'
 import { Card, Choice, Empty, Heading, Loaded, SearchBox } from '../parts/basics'
@@ -6,6 +7,7 @@ import { PAGE_ROWS, Pager, Table, usePages } from '../parts/table'
 import { useQuery } from '../state/query'
 import { type Params, contentHref, go, href } from '../state/route'
 import { api } from '../state/session'
+import { valuesOf, versionHref } from './registry/links'
 
 const ORDERS = { newest: 'Newest first', oldest: 'Oldest first', name: 'By name', largest: 'Largest first' }
 /** The API's limit. */
@@ -17,6 +19,31 @@ function narrowed(q: string, field: string, value: string): string {
   const condition = `${field}=${/^[\w/.+-]+$/.test(value) ? value : quoted}`
   if (/\b(or|not)\b/i.test(q)) return `(${q}) ${condition}`
   return ` ${q} `.includes(` ${condition} `) ? q : `${q} ${condition}`.trim()
+}
+
+/** The record of a version or of an alias's move leads to that version, any other to its content. */
+function RecordName({ record }: { record: Schemas['MetaRecord'] }) {
+  const { cid, name, title, description, type, properties } = record
+  const [, kind, isOfAlias] = /^application\/vnd\.ipfs-kit\.(dataset|model)(-alias)?$/.exec(type ?? '') ?? []
+  const link = (address: string, text: string, note?: string | null) => (
+    <>
+      <a href={address}>{text}</a>
+      <small>{note}</small>
+    </>
+  )
+  if (!kind || !name) return link(contentHref(cid, name), title || name || short(cid), description ?? (title && name))
+
+  const values = valuesOf(properties)
+  const reference = `${kind}:${name}`
+  if (!isOfAlias) {
+    const numbered = values.has('version') ? `${name}@${values.get('version')}` : name
+    return link(versionHref(reference, cid), title || numbered, description ?? (title && numbered))
+  }
+
+  const alias = `The alias ${values.get('alias')}`
+  const target = values.get('target')
+  if (!target) return link(href('registry', { kind, name }), name, `${alias} was removed`)
+  return link(versionHref(reference, String(target)), name, `${alias} was moved to this version`)
 }
 
 export function Search({ params: { q = '', order } }: { params: Params }) {
@@ -65,12 +92,7 @@ export function Search({ params: { q = '', order } }: { params: Params }) {
               rows={records.slice(first, end)}
               rowKey={({ cid, author }) => `${cid} ${author}`}
               columns={{
-                Name: ({ cid, name, title, description }) => (
-                  <>
-                    <a href={contentHref(cid, name)}>{title || name || short(cid)}</a>
-                    <small>{description ?? (title && name)}</small>
-                  </>
-                ),
+                Name: (record) => <RecordName record={record} />,
                 Tags: ({ tags }) => tags.map((tag) => chip('tag', tag)),
                 Type: ({ type }) => type && chip('type', type),
                 Size: ({ size }) => size !== null && bytes(size),

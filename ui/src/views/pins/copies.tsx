@@ -1,6 +1,6 @@
 /** One pin of the cluster: where each copy is, and why one is missing. */
 import { FolderOpen, PinOff, RotateCw } from 'lucide-preact'
-import { date, plural, sentence, short } from '../../format'
+import { date, plural, sentence } from '../../format'
 import { Badge, Card, Heading, Id, Loaded, Notice } from '../../parts/basics'
 import { perform } from '../../parts/dialog'
 import { PagedTable } from '../../parts/table'
@@ -8,7 +8,9 @@ import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { contentHref, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
+import { versionHref } from '../registry/links'
 import { removePin } from './actions'
+import { Owner, pinName, versionsOwning } from './owners'
 
 /** For copies about which the cluster says no more than their state. */
 const EXPLANATIONS: Record<string, string> = {
@@ -22,18 +24,21 @@ export function Copies({ cid }: { cid: string }) {
   const { canPinInCluster } = useSession()
   const { nameOf, withNames } = useLive()
   const query = useQuery((signal) => api.call('GET /api/v2/cluster/pins/status', { query: { cid }, signal }), [cid])
-  const name = query.data?.entries.find(({ name }) => name)?.name
+  const entries = query.data?.entries ?? []
+  const version = entries.find((entry) => entry.name && versionsOwning(entry))
+  const named = version ?? entries.find(({ name }) => name) ?? entries[0]
+  const name = named?.name
   return (
     <>
       <Heading
-        title={name || short(cid)}
+        title={pinName({ ...named, cid })}
         about={
           <>
             <a href={href('pins')}>Pins</a> / <Id id={cid} />
           </>
         }
       >
-        <a class="button" href={contentHref(cid, name)}>
+        <a class="button" href={version?.name ? versionHref(version.name, version.cid) : contentHref(cid, name)}>
           <FolderOpen />
           Browse
         </a>
@@ -43,7 +48,7 @@ export function Copies({ cid }: { cid: string }) {
             Retry failed copies
           </button>
         )}
-        {canPinInCluster && query.data?.entries.some(({ owner }) => !owner) && (
+        {canPinInCluster && entries.some(({ owner }) => !owner) && (
           <button onClick={() => removePin(true, { cid, name })}>
             <PinOff />
             Unpin
@@ -51,7 +56,7 @@ export function Copies({ cid }: { cid: string }) {
         )}
       </Heading>
       <Loaded query={query}>
-        {({ copies, complete, target, min, entries, notes, shared_buckets }) => (
+        {({ copies, complete, target, min, notes, shared_buckets }) => (
           <>
             {copies.length < target && (
               <Notice tone="warn" title={`No member for ${plural(target - copies.length, 'copy', 'copies')}`}>
@@ -76,7 +81,7 @@ export function Copies({ cid }: { cid: string }) {
                 rows={copies}
                 rowKey={({ peer }) => peer}
                 columns={{
-                  Member: ({ peer }) => <a href={href('members', { q: peer })}>{nameOf(peer)}</a>,
+                  Member: ({ peer }) => <a href={href('members', { id: peer })}>{nameOf(peer)}</a>,
                   Zone: copies.some(({ zone }) => zone) && (({ zone }) => zone),
                   State: ({ state }) => <Badge state={state} />,
                   'Depends on': copies.some(({ buckets }) => buckets?.length) && (({ buckets }) => buckets?.join(', ')),
@@ -89,7 +94,7 @@ export function Copies({ cid }: { cid: string }) {
                 rows={entries}
                 rowKey={({ owner }) => owner ?? ''}
                 columns={{
-                  Owner: ({ owner }) => owner || 'A user',
+                  Owner: (entry) => (entry.owner ? <Owner pin={entry} /> : 'A user'),
                   Follows: entries.some(({ follows }) => follows) && (({ follows }) => follows),
                   Since: ({ created_ms }) => !!created_ms && date(created_ms),
                   Expires: ({ expires_ms }) => (expires_ms ? date(expires_ms) : 'never'),
