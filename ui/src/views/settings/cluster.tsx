@@ -1,21 +1,14 @@
 /** The cluster's settings, with proposals, votes and history. */
 import type { Schemas } from 'ipfs-kit-sdk'
 import { History, Pencil } from 'lucide-preact'
-import { bytes, count, date, sentence, span } from '../../format'
+import { date } from '../../format'
 import { Card, IconButton, Loaded } from '../../parts/basics'
 import { Checkbox, Field, ask } from '../../parts/dialog'
 import { PagedTable } from '../../parts/table'
 import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { api, useSession } from '../../state/session'
-
-const FORMATS: Record<string, (value: number) => string> = { bytes, ms: span, flag: (value) => String(value > 0) }
-/** The units of the settings that only a cluster has. */
-const UNITS: Record<string, string> = {
-  'pins.copy_rate': 'bytes',
-  'cluster.private': 'flag',
-  'cluster.private_topics': 'flag',
-}
+import { described, hintFor, readable, typed } from './units'
 
 /** Changes `setting`, or one that the user names. */
 export function change({ setting, suggestions }: { setting?: Schemas['SettingReply']; suggestions?: string[] }) {
@@ -24,11 +17,17 @@ export function change({ setting, suggestions }: { setting?: Schemas['SettingRep
     body: (
       <>
         {setting ? (
-          <p>{sentence(setting.about)}.</p>
+          <p>{described(setting)}.</p>
         ) : (
           <Field name="key" label="Setting" suggestions={suggestions} required />
         )}
-        <Field name="value" label="New value" hint="Such as 3, 50MiB, 30m, true or default" required />
+        <Field
+          name="value"
+          label="New value"
+          value={setting && typed(setting.value, setting.unit)}
+          hint={hintFor(setting?.unit)}
+          required
+        />
         {setting?.guarded ? (
           <p class="muted">Most masters have to agree to this change.</p>
         ) : (
@@ -81,8 +80,8 @@ export function ClusterSettings({ shared }: { shared: Schemas['DaemonSetting'][]
     { once: true, paused: !query.data },
   )
   const shown = (key: string, value: number | null) => {
-    const unit = UNITS[key] ?? shared.find((setting) => setting.key === key)?.unit
-    return value === null ? 'default' : (FORMATS[unit ?? ''] ?? count)(value)
+    const unit = [...(query.data?.settings ?? []), ...shared].find((setting) => setting.key === key)?.unit
+    return value === null ? 'default' : readable(value, unit)
   }
   return (
     <Loaded query={query}>
@@ -121,10 +120,10 @@ export function ClusterSettings({ shared }: { shared: Schemas['DaemonSetting'][]
               rows={settings}
               rowKey={({ key }) => key}
               columns={{
-                Setting: ({ key, about, guarded }) => (
+                Setting: ({ key, about, unit, guarded }) => (
                   <>
                     <b>{key}</b> {guarded && <span class="chip">needs a vote</span>}
-                    <small>{sentence(about)}</small>
+                    <small>{described({ about, unit })}</small>
                   </>
                 ),
                 Value: ({ key, value }) => <code>{shown(key, value)}</code>,

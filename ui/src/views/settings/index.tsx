@@ -8,6 +8,7 @@ import { useQuery } from '../../state/query'
 import { type Params, go, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
 import { ClusterSettings, change } from './cluster'
+import { readable } from './units'
 
 export function Settings({ params: { of, q = '' } }: { params: Params }) {
   const { role, canManage } = useSession()
@@ -72,7 +73,10 @@ function NodeSettings({ settings, q }: { settings: Schemas['DaemonSetting'][]; q
               <small>{sentence(about)}</small>
             </>
           ),
-          Value: ({ value }) => <code>{value}</code>,
+          // The node prints a size without a unit if no unit divides it.
+          Value: ({ value, unit }) => (
+            <code>{unit === 'bytes' && /^\d+$/.test(value) ? readable(Number(value), unit) : value}</code>
+          ),
           Origin: ({ origin }) => <span class={origin === 'default' ? 'muted' : 'chip'}>{origin}</span>,
         }}
       >
