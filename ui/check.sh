@@ -1,10 +1,12 @@
 #!/bin/bash
 # Checks the dashboard:  check.sh [source] [peer] [previews] [jobs] [registry] [private] [cluster] [demo]     all by default
 # `source` lints it and compares the embedded files with it; the others drive Chromium against daemons of IPFS_KIT_BIN.
+# `previews` first installs pyarrow, Polars and DuckDB into the Python environment WRITERS.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 IPFS_KIT_BIN=$(realpath -m "${IPFS_KIT_BIN:-${CARGO_TARGET_DIR:-$HERE/../target}/debug/ipfs-kit}")
-export IPFS_KIT_BIN
+WRITERS=$(realpath -m "${WRITERS:-${CARGO_TARGET_DIR:-$HERE/../target}/ci-tools/writers}")
+export IPFS_KIT_BIN WRITERS
 verdict=FAILED
 trap 'echo "dashboard: $verdict"' EXIT
 # Syncs on a busy disk can stall a leader for seconds.
@@ -18,6 +20,7 @@ for part in "$@"; do
         npm run build -- --check
         npm run lint
     else
+        [ "$part" != previews ] || ../tests/interop/venv.sh ../../ui/tests/writers "$WRITERS"
         timeout 900 node --test-reporter spec "tests/$part.test.mjs"
     fi
 done

@@ -15,6 +15,9 @@ export const ASSETS = join(import.meta.dirname, '../../src/server/http/ui/assets
 const SIZES = { wide: { width: 1360, height: 900 }, phone: { width: 375, height: 740 } }
 const LOOKS = ['phone-light', 'wide-dark', 'phone-dark', 'wide-light'].slice(SCREENSHOTS || FULL ? 0 : 2)
 
+/** A folder of several pages is asked for its README, and a browser logs every 404. */
+const MISSING_README = /status of 404 .*\/stat\?arg=[^&]*README\.md$/
+
 const browser = await chromium.launch({
   executablePath: CHROMIUM ?? execSync('command -v chromium').toString().trim(),
   args: ['--disable-gpu', '--disable-quic', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
@@ -44,7 +47,10 @@ export class Dashboard {
     const ui = new Dashboard()
     const page = (ui.page = await browser.newPage({ viewport: SIZES.wide, reducedMotion: 'reduce' }))
     page.setDefaultTimeout(40_000)
-    page.on('console', (line) => line.type() === 'error' && ui.errors.push(`${line.text()} ${line.location().url}`))
+    page.on('console', (line) => {
+      const text = `${line.text()} ${line.location().url}`
+      if (line.type() === 'error' && !MISSING_README.test(text)) ui.errors.push(text)
+    })
     page.on('pageerror', (error) => ui.errors.push(error.stack))
     page.on('request', (request) => request.url().startsWith('http://127.0.0.1:') || ui.errors.push(request.url()))
     if (UNEMBEDDED)

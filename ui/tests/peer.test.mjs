@@ -116,14 +116,15 @@ step(
     await page.getByAltText('icon.svg').evaluate((image) => image.decode())
     await ui.inspect('preview')
     await open('page.html')
-    await page.frameLocator('iframe').getByText('still').waitFor()
-    assert.notEqual(new URL(page.frames()[1].url()).origin, daemon.url)
+    await page.locator('pre').getByText('<h1>still</h1>').waitFor()
+    const opened = await page.getByRole('link', { name: 'Open in a new tab' }).getAttribute('href')
+    assert.notEqual(new URL(opened).origin, daemon.url)
     await assert.rejects(
       page.evaluate(() => (document.body.innerHTML = '<p>')),
       /TrustedHTML/,
     )
   },
-  /Blocked script execution|TrustedHTML/,
+  /TrustedHTML/,
 )
 
 step('share, publish, pin, tag and search', async () => {

@@ -2,6 +2,7 @@
 import MarkdownIt, { type Token } from 'markdown-it'
 import { ImageOff } from 'lucide-preact'
 import { type ComponentChildren, Fragment, h } from 'preact'
+import { useMemo } from 'preact/hooks'
 import { bytes, count } from '../format'
 import { lazy } from '../parts/lazy'
 import { percentDecoded } from '../views/files/paths'
@@ -75,7 +76,7 @@ const anchorOf = (title: string) =>
 
 /** The path below the folder that a relative address means. Nothing if it leaves the folder, or is not relative. */
 function pathOf(address: string): string | undefined {
-  if (/^([a-z][a-z\d+.-]*:|\/\/)/i.test(address)) return undefined
+  if (/^([^/?#]*:|\/\/)/.test(address)) return undefined
 
   const names = []
   for (const name of percentDecoded(address.replace(/[?#].*/, '')).split('/')) {
@@ -176,6 +177,11 @@ function elementsOf(nodes: Node[], folder?: Folder): ComponentChildren {
   return nodes.map(element)
 }
 
+/** The views above poll, so the elements are kept until the folder's addresses change. */
+function Elements({ nodes, folder }: { nodes: Node[]; folder?: Folder }) {
+  return useMemo(() => <>{elementsOf(nodes, folder)}</>, [nodes, folder?.hrefOf(''), folder?.sourceOf('')])
+}
+
 /** Without `folder`, relative links and pictures lead nowhere. */
 export function Markdown({ file, folder }: { file: RemoteFile; folder?: Folder }) {
   const query = useReading((signal) => readDocument(file, signal))
@@ -184,7 +190,7 @@ export function Markdown({ file, folder }: { file: RemoteFile; folder?: Folder }
       {({ frontMatter, nodes }) => (
         <div class="markdown">
           {frontMatter && <FrontMatter text={frontMatter} />}
-          {elementsOf(nodes, folder)}
+          <Elements nodes={nodes} folder={folder} />
           <Notes notes={file.size > MAX_BYTES ? [`The first ${bytes(MAX_BYTES)} are shown.`] : []} />
         </div>
       )}

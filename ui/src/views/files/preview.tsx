@@ -4,6 +4,7 @@ import { Download, ExternalLink, EyeOff } from 'lucide-preact'
 import { useState } from 'preact/hooks'
 import { bytes } from '../../format'
 import { Choice, Empty, Loaded } from '../../parts/basics'
+import { lazy } from '../../parts/lazy'
 import { type RemoteFile, useRemoteFile } from '../../previews/file'
 import { Picture } from '../../previews/gallery'
 import { type Kind, TEXT_KINDS, kindOf } from '../../previews/kinds'
@@ -13,6 +14,11 @@ import { useQuery } from '../../state/query'
 import { useSession } from '../../state/session'
 import { NoGateway, below, useEntryLink, useFolderLink } from './links'
 import { stat } from './paths'
+
+const CsvTable = lazy(async () => (await import('../../previews/csv')).CsvTable)
+const JsonLinesTable = lazy(async () => (await import('../../previews/jsonl')).JsonLinesTable)
+const ParquetTable = lazy(async () => (await import('../../previews/parquet')).ParquetTable)
+const Tensors = lazy(async () => (await import('../../previews/safetensors')).Tensors)
 
 const MAX_TEXT_BYTES = 64 * 1024
 
@@ -48,6 +54,10 @@ function Content({ entry, parent, link }: Props & { link: string }) {
   const kind = chosen ?? beginning.data?.kind
 
   function body({ type, text }: { type: string; text: string }) {
+    if (kind === 'csv') return <CsvTable file={file} />
+    if (kind === 'jsonl') return <JsonLinesTable file={file} />
+    if (kind === 'parquet') return <ParquetTable file={file} />
+    if (kind === 'safetensors') return <Tensors file={file} />
     if (kind === 'markdown') return parent ? <MarkdownInFolder file={file} parent={parent} /> : <Markdown file={file} />
     if (kind === 'image') return <Picture source={link} alt={entry.name} />
     if (kind === 'video') return <video src={link} controls />
