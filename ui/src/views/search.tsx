@@ -10,6 +10,7 @@ import { api } from '../state/session'
 import { valuesOf, versionHref } from './registry/links'
 
 const ORDERS = { newest: 'Newest first', oldest: 'Oldest first', name: 'By name', largest: 'Largest first' }
+const REGISTRY_TYPES = 'application/vnd.ipfs-kit.'
 /** The API's limit. */
 const MAX_RECORDS = 10_000
 
@@ -60,7 +61,7 @@ export function Search({ params: { q = '', order } }: { params: Params }) {
   )
   const chip = (field: string, value: string) => (
     <a key={value} class="chip" href={href('search', { q: narrowed(q, field, value), order })}>
-      {value}
+      {field === 'type' ? value.replace(REGISTRY_TYPES, '') : value}
     </a>
   )
   return (

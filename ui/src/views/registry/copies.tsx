@@ -9,7 +9,7 @@ import { api, useSession } from '../../state/session'
 import { POLLING, type Version } from './links'
 
 /** The node looks at every block of the version. */
-const LOCAL_CHECK = { everyMs: 30_000 }
+const LOCAL_CHECK = { everyMs: 10_000 }
 
 /** Turns the error for something that is not there into null. */
 function nullIfMissing(error: unknown): null {
@@ -77,6 +77,12 @@ async function isKept({ author, cid, warnings }: Version, signal: AbortSignal): 
   return node.some(({ kind }) => kind !== 'running_operation')
 }
 
+async function archivedBytes({ cid }: Version, signal: AbortSignal): Promise<number> {
+  const { tiers } = await api.call('GET /api/v2/tiers', { signal })
+  if (!tiers.length) return 0
+  return (await api.call('GET /api/v2/tiers/status', { query: { arg: cid }, signal })).archived_bytes
+}
+
 async function readLocalCopy(version: Version, signal: AbortSignal) {
   const query = { arg: `/ipfs/${version.cid}`, 'with-local': true, offline: true }
   const stat = await api.call('POST /api/v0/files/stat', { query, signal }).catch(nullIfMissing)
@@ -86,8 +92,12 @@ async function readLocalCopy(version: Version, signal: AbortSignal) {
     const share = `${bytes(stat.SizeLocal ?? 0)} of ${bytes(stat.CumulativeSize)}`
     return { state: 'incomplete', text: `This node has only ${share}.` }
   }
-  if (await isKept(version, signal)) return { state: 'pinned', text: 'One complete copy, on this node.' }
-  return { state: 'cached', text: 'This node has the files until its next garbage collection.' }
+  if (!(await isKept(version, signal)))
+    return { state: 'cached', text: 'This node has the files until its next garbage collection.' }
+
+  const archived = await archivedBytes(version, signal)
+  const place = archived ? `of which this node has moved ${bytes(archived)} to S3` : 'on this node'
+  return { state: 'pinned', text: `One complete copy, ${place}.` }
 }
 
 function LocalCopy({ version }: { version: Version }) {
