@@ -1,7 +1,6 @@
 //! `task batch`: submits the tasks of a file.
 
 use std::{
-    collections::BTreeMap,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -9,9 +8,13 @@ use std::{
 };
 
 use clap::Args;
-use serde::Deserialize;
 
-use super::{need, outcomes::Outcomes, state_of, wait_for_end, with_needs, with_waiting_line};
+use super::{
+    batch_file::{self, FileTask},
+    need,
+    outcomes::Outcomes,
+    state_of, wait_for_end, with_needs, with_waiting_line,
+};
 use crate::{
     base::{
         HasKind, Kind, alongside, cid,
@@ -47,7 +50,7 @@ The exit code is 1 unless all tasks are accepted and, with `--wait`, completed.
 Examples:
   ipfs-kit task batch tasks.jsonl --wait"#))]
 pub struct BatchArgs {
-    /// File with one task per line, up to 64 MiB; `-` reads standard input
+    /// File with one task per line or a JSON array, up to 64 MiB; `-` reads standard input
     file: PathBuf,
     /// Wait for the tasks to end, for each up to `--timeout`; one that takes longer goes on
     #[arg(long)]
@@ -55,21 +58,6 @@ pub struct BatchArgs {
     /// Send the tasks to a master instead of publishing them
     #[arg(long)]
     direct: bool,
-}
-
-/// A line of the file.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TaskLine {
-    kind: String,
-    /// A CID, or a path below one.
-    input: Option<String>,
-    #[serde(default)]
-    params: BTreeMap<String, String>,
-    #[serde(default)]
-    needs: Vec<String>,
-    #[serde(default)]
-    priority: u8,
 }
 
 pub(super) async fn run(
@@ -167,15 +155,10 @@ async fn parse(
     let mut requests: Vec<Vec<BatchTask>> = Vec::new();
     let mut bytes = 0;
 
-    for (index, line) in text
-        .lines()
-        .enumerate()
-        .filter(|(_, line)| !line.trim().is_empty())
-    {
+    for (place, line) in batch_file::items(text).map_err(Failure::new)? {
         let invalid = |reason: String| {
             Failure::new(format!(
-                "invalid task on line {}, so nothing was submitted: {reason}",
-                index + 1
+                "invalid task {place}, so nothing was submitted: {reason}"
             ))
         };
         let task = task_of(line, client, context).await.map_err(invalid)?;
@@ -209,14 +192,13 @@ async fn parse(
 }
 
 async fn task_of(line: &str, client: &Client, context: &Context) -> Result<BatchTask, String> {
-    let TaskLine {
+    let FileTask {
         kind,
         mut input,
         params,
         needs,
         priority,
-    } = serde_json::from_str(line)
-        .map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
+    } = batch_file::parse(line)?;
     let needs = needs
         .iter()
         .map(|text| need(text))

@@ -1,6 +1,7 @@
 //! `task`: submits tasks to the cluster, follows them and reads their results.
 
 mod batch;
+mod batch_file;
 mod control;
 mod outcomes;
 
