@@ -368,7 +368,7 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
             "left output that cannot be read: File name too long",
         ),
         (&["replace"], "removed or replaced the folder `output`"),
-        (&["bar"], "exit status 3: \u{fffd}[2Jstopped"),
+        (&["bar"], "exit status 3: stopped"),
     ];
     if rustix::process::geteuid().is_root() {
         loudly("SKIPPED: the case of unreadable output, because root reads every file");

@@ -9,7 +9,7 @@ bash "$HERE/../venv.sh" mcp "$VENV" || exit 1
 [ -d "$HERE/node_modules" ] || npm ci --prefix "$HERE" --no-audit --no-fund --loglevel=error || exit 1
 export no_proxy='*' BIN PYTHONPATH=$ROOT/tests/rigs
 cd "$SCRATCH" || exit 1
-printf '#!/bin/sh\ncp -r input/. output/\n' >copy
+printf '#!/bin/sh\ncp -r input/. output/\nprintf "0%%\\r\\033[32m100%%"\n' >copy
 printf '#!/bin/sh\nexec sleep 600\n' >hang
 chmod +x copy hang
 IPFS_KIT_API_AUTH=required start_daemon master && kit master cluster init >/dev/null || exit 1
@@ -19,6 +19,7 @@ IPFS_KIT_TASKS_HANDLERS="copy=$SCRATCH/copy,hang=$SCRATCH/hang" \
 mkdir -p shared/notes
 for n in 1 2 3 4 5; do echo "note $n" >"shared/notes/note $n.txt"; done
 kit master meta put "$(kit master add -q -r shared/notes)" --title "Annual notes" --tag report >/dev/null || exit 1
+kit master dataset push -q notes shared/notes >/dev/null || exit 1
 TOKEN=$(kit master auth create assistant --scope read,write,tasks --format json | jq -r .token)
 READER=$(kit master auth create reader --scope read --format json | jq -r .token)
 for name in master worker; do

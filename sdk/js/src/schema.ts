@@ -743,6 +743,12 @@ export interface components {
       error: string
       /** Task ID; null if it was not accepted */
       id: string | null
+      /** The end of the task's log, as plain text; only for the first failed task of a stage */
+      log?: string | null
+      /** A shell command that runs this input again on one machine; only for the same task */
+      repeat?: string | null
+      /** Name of the task's stage */
+      stage?: string | null
     }
     FailureReason: {
       /** @default  */
@@ -1024,7 +1030,7 @@ export interface components {
       | {
           done: components['schemas']['JobOutput']
         }
-    /** A page of the detached jobs. */
+    /** A page of jobs. */
     JobList: {
       /** The jobs, the newest first */
       jobs: components['schemas']['JobStatus'][]
@@ -1052,6 +1058,8 @@ export interface components {
       entries: number
       /** The tasks that did not complete */
       failed: components['schemas']['FailedTask'][]
+      /** Job ID */
+      id?: string | null
       /**
        * Warnings about the results
        * @default []
@@ -1076,6 +1084,8 @@ export interface components {
     JobProgress: {
       /** The number of tasks that have ended. */
       ended: number
+      /** The ID under which a foreground job is listed. */
+      id?: string | null
       /** CID of the stage's input; after the first stage, the results of the previous one. */
       over: string
       /** Estimated seconds until the stage ends; `None` before a task has ended. */
@@ -1109,6 +1119,8 @@ export interface components {
       over: string | null
       /** Entries whose results were reused */
       reused: number
+      /** Name of the stage's script */
+      script?: string | null
       /** Estimated seconds until the stage ends */
       seconds_left: number | null
       /** `pending`, `running`, `completed`, `failed` or `cancelled` */
@@ -1124,7 +1136,7 @@ export interface components {
      * @enum {string}
      */
     JobState: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled' | 'split' | 'retried'
-    /** A detached job. */
+    /** A detached job, or a foreground job of this node. */
     JobStatus: {
       /** Peer ID of the node that submitted the job */
       author: string
@@ -1147,6 +1159,11 @@ export interface components {
       expires_ms: number | null
       /** The first few tasks that did not complete */
       failed: components['schemas']['FailedTask'][]
+      /**
+       * Whether the job runs or ran in the foreground
+       * @default false
+       */
+      foreground: boolean
       /** Job ID */
       id: string
       /** Name of the job */
@@ -1172,7 +1189,7 @@ export interface components {
       /** Why the job is waiting, if the wait is long */
       waiting: string | null
     }
-    /** A task of a detached job. */
+    /** A task of a job. */
     JobTask: {
       /** End time, in milliseconds since 1970 */
       ended_ms: number | null
@@ -2396,6 +2413,11 @@ export interface components {
     }
     /** A job that was removed. */
     RemovedJob: {
+      /**
+       * Whether the job ran in the foreground; its result then stays pinned until that pin expires
+       * @default false
+       */
+      foreground: boolean
       /** Job ID */
       id: string
     }
@@ -2657,6 +2679,11 @@ export interface components {
       key: string
       /** Revision that set the value; null for the default */
       revision: number | null
+      /**
+       * Unit of the value: `seconds`, `ms`, `bytes`, `bytes_per_second`, `flag` or `number`
+       * @default
+       */
+      unit: string
       /** The setting's value; durations of members' settings are in milliseconds */
       value: number
     }
@@ -6186,7 +6213,7 @@ export interface components {
       'GET /api/v2/cluster/pins': {
         request: {
           query?: {
-            /** Reply with `pins` too; the next five parameters imply it */
+            /** Reply with `pins` too; the next seven parameters imply it */
             details?: boolean
             /** Only pins with this name; `PREFIX*` matches by prefix and sorts by name */
             name?: string
@@ -6196,6 +6223,10 @@ export interface components {
             owner?: string
             /** Only pins that expire within this time */
             expires_within?: string
+            /** Only pins whose root is assigned to the member with this peer ID */
+            member?: string
+            /** Leave out the pins of jobs */
+            without_jobs?: boolean
             /** Page size, up to 2,000 */
             limit?: number
             /** `next` of the previous page */
@@ -6533,6 +6564,8 @@ export interface components {
       'GET /api/v2/jobs': {
         request: {
           query?: {
+            /** Also list this node's foreground jobs */
+            foreground?: boolean
             /**
              * Only those in this state
              * @enum {string}
@@ -6570,8 +6603,13 @@ export interface components {
              * @default
              */
             kind?: string
-            /** Name of the job. Defaults to the name of its first stage. */
+            /** Name of the job. Defaults to the name of its first script or stage. */
             name?: string | null
+            /**
+             * Runs only the first stage's task with this entry: a path in the input, or a line of a list.
+             *     Not for detached jobs.
+             */
+            only?: string | null
             /**
              * CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
              * @default
@@ -6858,8 +6896,13 @@ export interface components {
              * @default
              */
             kind?: string
-            /** Name of the job. Defaults to the name of its first stage. */
+            /** Name of the job. Defaults to the name of its first script or stage. */
             name?: string | null
+            /**
+             * Runs only the first stage's task with this entry: a path in the input, or a line of a list.
+             *     Not for detached jobs.
+             */
+            only?: string | null
             /**
              * CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
              * @default
@@ -7677,6 +7720,8 @@ export interface components {
             state?: string
             /** `next` of the previous page */
             after?: string
+            /** A member's peer ID: lists up to 100 of its tasks in one page, unfinished ones first, then the newest. They are found among the latest 2,000 of each state */
+            worker?: string
           }
         }
         json: components['schemas']['TaskPage']

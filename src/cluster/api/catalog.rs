@@ -71,7 +71,7 @@ impl Cluster {
         };
 
         loop {
-            let PinList { pins, next } = self.list_pins(query.clone()).await?;
+            let PinList { pins, next, .. } = self.list_pins(query.clone()).await?;
 
             // Also remove the holds that these entries replace, which would otherwise come back.
             let holds = pins
@@ -167,7 +167,13 @@ impl Cluster {
 
     #[doc(hidden)]
     pub async fn list_pins(&self, query: PinQuery) -> Result<PinList, ClusterError> {
+        let is_narrowed = query.is_narrowed();
         match self.ask_catalog(CatalogRequest::List(query)).await? {
+            CatalogResponse::List(list) if is_narrowed && !list.is_narrowed => Err(refused(
+                Kind::Invalid,
+                "the leader runs an earlier release, which cannot list the pins of one member or \
+                 leave out those of jobs; upgrade it first",
+            )),
             CatalogResponse::List(list) => Ok(list),
             _ => Err(unexpected(self.link()?.peer)),
         }

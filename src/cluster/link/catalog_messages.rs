@@ -7,7 +7,7 @@ use super::{
     part_messages::PartsSummary,
     pin_messages::{PinState, PinStatus},
 };
-use crate::base::{Cid, Multiaddr};
+use crate::base::{Cid, Multiaddr, PeerId};
 use crate::cluster::state::HOLDS_LEVEL;
 use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage, RequestQuery};
 
@@ -88,12 +88,27 @@ pub struct PinQuery {
     pub state: Option<PinState>,
     pub after: Option<ByteBuf>,
     pub limit: Option<usize>,
+    /// Only pins whose root is assigned to this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<PeerId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_jobs: bool,
+}
+
+impl PinQuery {
+    /// Whether the query has conditions that leaders of earlier releases ignore.
+    pub(crate) fn is_narrowed(&self) -> bool {
+        self.member.is_some() || self.without_jobs
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PinList {
     pub pins: Vec<ListedPin>,
     pub next: Option<ByteBuf>,
+    /// Confirms that the leader has applied [`PinQuery::member`] and [`PinQuery::without_jobs`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_narrowed: bool,
 }
 
 /// An entry, with the numbers of its complete and of its wanted copies.

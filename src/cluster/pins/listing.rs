@@ -16,7 +16,7 @@ use crate::cluster::link::{
 use crate::cluster::model::{ClusterError, refused, storage};
 use crate::cluster::state::{
     PinId,
-    catalog::{Entry, Filter, RequestState},
+    catalog::{Entry, Filter, Owner, RequestState},
 };
 
 /// A page ends once its entries have this size, so that it fits into a response.
@@ -63,7 +63,9 @@ async fn by_index(
     let state = tracker.raft.state();
     let after = query.after.as_ref().map(|after| after.as_slice());
     let limit = page.limit;
-    let mut take = |entry: Entry| entry.is_request_in(RequestState::Failed) || page.push(entry);
+    let mut take = |entry: Entry| {
+        entry.is_request_in(RequestState::Failed) || is_left_out(&query, &entry) || page.push(entry)
+    };
     let next = state
         .catalog()
         .search(&query.filter, after, limit, &mut take)
@@ -77,6 +79,7 @@ async fn by_index(
     Ok(PinList {
         pins: with_copy_counts(page, &copies),
         next: next.map(Into::into),
+        is_narrowed: query.is_narrowed(),
     })
 }
 
@@ -104,7 +107,7 @@ async fn by_id(
         after,
     )?;
     let mut rows = status::only_pins(tracker, rows)?;
-    if query.state.is_none() && rows.len() > page.limit {
+    if query.state.is_none() && !query.is_narrowed() && rows.len() > page.limit {
         rows.truncate(page.limit);
         next = rows.last().map(|(id, _)| *id);
     }
@@ -119,7 +122,8 @@ async fn by_id(
 
     for (at, (id, pin)) in rows.iter().enumerate() {
         // The root before an update is no longer listed.
-        let is_listed = |entry: &Entry| entry.cid == pin.cid && !entry.is_part();
+        let is_listed =
+            |entry: &Entry| entry.cid == pin.cid && !entry.is_part() && !is_left_out(&query, entry);
         let entry = match catalog.keeping(&pin.cid, 1).map_err(storage)?.pop() {
             None => Some(Entry::plain(pin)),
             Some(entry) if is_listed(&entry) && !entry.is_of_backup() => Some(entry),
@@ -140,7 +144,12 @@ async fn by_id(
     Ok(PinList {
         pins: with_copy_counts(page, &copies),
         next: next.map(|id| id.0.to_vec().into()),
+        is_narrowed: query.is_narrowed(),
     })
+}
+
+fn is_left_out(query: &PinQuery, entry: &Entry) -> bool {
+    query.without_jobs && Owner::parse(&entry.id.owner).is_job()
 }
 
 struct CopyCounts {
@@ -150,7 +159,7 @@ struct CopyCounts {
     target: u32,
 }
 
-/// The copy counts of the records that match the query's state filter.
+/// The copy counts of the records that match the query's state and member.
 async fn copies(
     tracker: &PinTracker,
     query: &PinQuery,
@@ -158,6 +167,10 @@ async fn copies(
 ) -> Result<HashMap<Cid, CopyCounts>, ClusterError> {
     let mut statuses = status::statuses(tracker, rows).await?;
     statuses.retain(|(_, status)| query.state.is_none_or(|state| state.matches(status)));
+    if let Some(member) = query.member {
+        statuses.retain(|(_, status)| status.replicas.iter().any(|copy| copy.peer == member));
+    }
+
     let counts = statuses.into_iter().map(|(pin, status)| {
         (
             pin.cid,

@@ -155,6 +155,18 @@ pub fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
     KEYS.iter().chain(LATER_KEYS)
 }
 
+/// The unit of a setting of the cluster's own, unless its value is a plain number.
+#[doc(hidden)]
+pub fn own_unit(name: &str) -> Option<&'static str> {
+    match name {
+        REPAIR_DELAY | JOB_RETENTION | FORGET_AFTER => Some("seconds"),
+        JOB_QUOTA => Some("bytes"),
+        COPY_RATE => Some("bytes_per_second"),
+        privacy::PRIVATE | privacy::PRIVATE_TOPICS => Some("flag"),
+        _ => None,
+    }
+}
+
 /// The error for a value that the setting `name` does not allow.
 fn invalid_value(name: &str, text: &str, expected: &str) -> String {
     format!("invalid value `{text}` for `{name}`: expected {expected}")

@@ -1,14 +1,21 @@
-//! Tools for the cluster's detached jobs.
+//! Tools for jobs.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::{Answer, Effect, Server, Tool, page::Paging, schema::Keys};
-use crate::mcp::location;
+use super::{
+    Answer, Effect, Server, Tool,
+    page::{Page, Paging},
+    schema::Keys,
+};
+use crate::{jobs::JobLog, mcp::location, work::plain_text};
 
 const MAX_WAIT_SECONDS: u64 = 20;
+/// How much of the end of each task's log an answer has.
+const LOG_BYTES: usize = 8 * 1024;
 /// The keys of an answer that describes one job.
 const JOB: Keys = &[
     ("id", "string"),
@@ -26,7 +33,8 @@ pub(super) fn tools() -> Vec<Tool> {
             "list_jobs",
             Effect::Reads,
             list,
-            "List the cluster's jobs with their progress, the newest first.",
+            "List the cluster's jobs and this node's foreground jobs with their progress, the \
+             newest first.",
         )
         .with_output(&[("jobs", "array"), ("next", "string?")]),
         Tool::new(
@@ -37,6 +45,14 @@ pub(super) fn tools() -> Vec<Tool> {
              is completed, `cid` is its result, for list_folder.",
         )
         .with_output(JOB),
+        Tool::new(
+            "job_logs",
+            Effect::Reads,
+            logs,
+            "Read what a job's tasks have printed, such as a traceback: the last 8 KiB of each \
+             task's log, with the name of its input.",
+        )
+        .with_output(&[("logs", "array"), ("next", "string?")]),
         Tool::new(
             "run_job",
             Effect::Adds,
@@ -66,7 +82,10 @@ struct List {
 
 async fn list(Server { client, .. }: Server, args: List) -> Answer {
     let limit = args.paging.limit().to_string();
-    let filters = [("state", args.state.as_deref())];
+    let filters = [
+        ("state", args.state.as_deref()),
+        ("foreground", Some("true")),
+    ];
     let query = args.paging.query(&limit, &filters);
     Ok(client.get_json("/api/v1/jobs", &query).await?)
 }
@@ -89,6 +108,39 @@ async fn status(Server { client, .. }: Server, args: Status) -> Answer {
             &[("id", &args.id), ("wait_ms", &wait_ms)],
         )
         .await?)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Logs {
+    /// The job's `id`
+    id: String,
+    /// Only the logs of failed tasks
+    #[serde(default)]
+    failed: bool,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+async fn logs(Server { client, .. }: Server, args: Logs) -> Answer {
+    let mut page = Page::new(&args.paging)?;
+    let mut logs = client.job_logs(&args.id, false, args.failed).await?;
+
+    while let Some(log) = logs.next::<JobLog>().await? {
+        let text = plain_text(&log.text);
+        let skipped = text.ceil_char_boundary(text.len().saturating_sub(LOG_BYTES));
+        let item = json!({
+            "task": log.task,
+            "stage": log.stage,
+            "input": log.first,
+            "skipped_bytes": skipped,
+            "text": text[skipped..],
+        });
+        if !page.push(item) {
+            break;
+        }
+    }
+    Ok(page.answer("logs"))
 }
 
 #[derive(Deserialize, Serialize, JsonSchema)]

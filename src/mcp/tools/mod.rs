@@ -6,6 +6,7 @@ mod jobs;
 pub(super) mod page;
 pub(super) mod pins;
 mod schema;
+mod versions;
 
 use std::sync::{Arc, LazyLock};
 
@@ -56,6 +57,7 @@ struct Tool {
 static TOOLS: LazyLock<Vec<Tool>> = LazyLock::new(|| {
     [
         content::tools(),
+        versions::tools(),
         pins::tools(),
         health::tools(),
         jobs::tools(),

@@ -14,7 +14,7 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde::Serialize;
 
-use super::HttpError;
+use super::{HttpError, access::redact};
 use crate::base::heavy;
 
 /// The trailer with the error of a response that failed after its first bytes.
@@ -188,9 +188,7 @@ pub async fn failed(error: HttpError, trailers: bool) -> io::Result<Frame<Bytes>
 }
 
 fn trailer(error: &HttpError) -> HeaderMap {
-    let text: String = error
-        .for_kubo()
-        .message
+    let text: String = redact(&error.for_kubo().message)
         .chars()
         .map(|c| {
             if c.is_ascii_graphic() || c == ' ' {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{HasKind, Kind, random, retry::is_transient},
-    cluster::TaskId,
+    cluster::{Cluster, ClusterError, TaskId},
 };
 
 /// The longest wait of one call, in milliseconds.
@@ -29,6 +29,9 @@ pub enum Request {
         /// The name of the caller's API token, if the token may not pin.
         #[serde(skip_serializing_if = "Option::is_none")]
         token: Option<String>,
+        /// The name of each stage's script.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        scripts: Vec<Option<String>>,
     },
     /// Returns a job's status, after waiting up to `wait_ms` for the job to end.
     Status {
@@ -78,6 +81,20 @@ pub enum Request {
 }
 
 impl Request {
+    /// The ID of the existing job that the request is about.
+    pub(super) fn job(&self) -> Option<&str> {
+        match self {
+            Request::Status { id, .. }
+            | Request::Tasks { id, .. }
+            | Request::Logs { id, .. }
+            | Request::Cancel { id }
+            | Request::Retry { id }
+            | Request::Restart { id, .. }
+            | Request::Remove { id, .. } => Some(id),
+            _ => None,
+        }
+    }
+
     /// How long the leader may take in addition to the usual call timeout.
     pub(super) fn wait_ms(&self) -> u32 {
         match self {
@@ -131,8 +148,21 @@ impl From<Error> for Response {
 }
 
 impl Jobs {
-    /// Sends a request to the leader and decodes the response.
-    pub async fn call<T: DeserializeOwned>(&self, mut request: Request) -> Result<T, Error> {
+    /// Answers a request about a foreground job here, and sends any other to the leader.
+    pub async fn call<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
+        let value = match self.answer_here(&request).boxed().await {
+            Some(answer) => answer?,
+            None => self.call_leader(request).boxed().await?,
+        };
+        serde_json::from_value(value).map_err(|error| Error::refused(Kind::Bug, error.to_string()))
+    }
+
+    async fn call_leader(&self, mut request: Request) -> Result<serde_json::Value, Error> {
+        let membership = self.cluster().and_then(Cluster::check_member);
+        if let (Some(id), Err(ClusterError::NotMember)) = (request.job(), membership) {
+            return Err(Error::unknown_job(id));
+        }
+
         loop {
             let json = self
                 .cluster()?
@@ -141,12 +171,11 @@ impl Jobs {
                 .await?;
 
             match from_json::<Response>(json)?.classify() {
-                CallOutcome::Ok(value) => {
-                    return serde_json::from_value(value)
-                        .map_err(|error| Error::refused(Kind::Bug, error.to_string()));
-                }
+                CallOutcome::Ok(value) => return Ok(value),
                 CallOutcome::Failed(error) => return Err(error),
                 CallOutcome::Unsupported => match &mut request {
+                    // Such a leader names the job after its first stage.
+                    Request::Submit { scripts, .. } if !scripts.is_empty() => scripts.clear(),
                     // Such a leader has no quotas, so it does not need the token's name.
                     Request::Submit { token, .. } if token.is_some() => *token = None,
                     _ => {
@@ -174,7 +203,7 @@ impl Jobs {
         // Blocks that this node fetches for the job belong to the cluster, and must be reclaimable
         // once the job is removed.
         let jobs = self.for_cluster();
-        let inputs = jobs.resolve_inputs(&mut job).await?;
+        let inputs = jobs.resolve_with_scripts(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;
         jobs.check_push(&job).await?;
 
@@ -185,11 +214,14 @@ impl Jobs {
         }
 
         let key = key.unwrap_or_else(|| data_encoding::HEXLOWER.encode(&random::bytes::<16>()));
+        let mut scripts = job.scripts.clone();
+        while scripts.pop_if(|script| script.is_none()).is_some() {}
         let request = |wait_ms| Request::Submit {
             key: key.clone(),
             job: Box::new(job.clone()),
             wait_ms,
             token: token.clone(),
+            scripts: scripts.clone(),
         };
 
         let mut status: JobStatus = self.call(request(None)).await?;

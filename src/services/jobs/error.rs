@@ -29,6 +29,14 @@ pub enum Error {
 }
 
 impl Error {
+    pub fn unknown_job(id: &str) -> Self {
+        let message = format!(
+            "there is no job `{}`; run `ipfs-kit job list` to see the jobs",
+            id.escape_debug()
+        );
+        Error::refused(Kind::NotFound, message)
+    }
+
     pub fn refused(kind: Kind, message: impl Into<String>) -> Self {
         ClusterError::Refused {
             kind,

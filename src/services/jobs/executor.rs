@@ -14,12 +14,14 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::{
     Error, JobState, digest,
     run::{Detached, Run},
-    status::shortened,
+    scripts,
+    status::{JobTask, shortened},
 };
 use crate::{
     base::{
         Cid, HasKind, Kind, PeerId, random,
         retry::{self, Retry, is_transient},
+        time,
     },
     cluster::{
         Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
@@ -187,6 +189,11 @@ impl<'a> Executor<'a> {
         &self.run.plans[self.number].kind
     }
 
+    /// An error with the name of the stage's script in place of the worker's path for it.
+    pub fn named(&self, error: &str) -> String {
+        scripts::with_name(error, self.run.plans[self.number].script.as_deref())
+    }
+
     /// Periodically asks the leader why a task is waiting, and shows the reason in the stage's
     /// progress. Never returns.
     pub async fn report_waiting(&self) {
@@ -214,7 +221,7 @@ impl<'a> Executor<'a> {
     /// if the worker is lost before the fetch completes.
     pub async fn run(&self, task: &Task) -> Result<(Option<TaskId>, Ended), Error> {
         if self.run.is_local() {
-            let (id, outcome) = self.run_here(task.input).boxed().await;
+            let (id, outcome) = self.run_here(task).boxed().await;
             if let Ended::Completed {
                 result: Some(result),
                 ..
@@ -255,33 +262,47 @@ impl<'a> Executor<'a> {
     }
 
     /// Runs a task on this node, with as many attempts as in a cluster. Returns an ID only for a
-    /// failed task that has a log.
-    async fn run_here(&self, input: Cid) -> (Option<TaskId>, Ended) {
+    /// failed task.
+    async fn run_here(&self, task: &Task) -> (Option<TaskId>, Ended) {
         let jobs = self.run.jobs;
         let mut attempts = 1;
         let mut retry = Retry::new(retry::SERVICE);
 
         loop {
             let id = TaskId(random::bytes());
-            let running =
-                jobs.run_task_as(id, self.kind().into(), Some(input), self.params.clone());
-            match running.await {
+            self.list(id, task, |listed| {
+                listed.state = JobState::Running;
+                listed.worker = Some(self.run.author.to_string());
+            });
+
+            let input = Some(task.input);
+            let running = jobs.run_task_as(id, self.kind().into(), input, self.params.clone());
+            let error = match running.await {
                 Ok(result) => {
+                    self.list(id, task, |listed| {
+                        listed.end(JobState::Completed, None, time::unix_ms())
+                    });
                     let outcome = Ended::Completed {
                         result: result.cid,
                         worker: None,
                     };
                     return (None, outcome);
                 }
-                Err(error) if error.retryable() && attempts < MAX_ATTEMPTS => attempts += 1,
-                Err(error) => {
-                    let has_log = jobs.runner.output_here(id, None, 0).await.is_some();
-                    return (
-                        has_log.then_some(id),
-                        Ended::from_failure(error.to_string()),
-                    );
-                }
+                Err(error) => error,
+            };
+
+            let message = Some(self.named(&error.to_string()));
+            if !error.retryable() || attempts >= MAX_ATTEMPTS {
+                self.list(id, task, |listed| {
+                    listed.end(JobState::Failed, message, time::unix_ms())
+                });
+                return (Some(id), Ended::from_failure(error.to_string()));
             }
+
+            self.list(id, task, |listed| {
+                listed.end(JobState::Retried, message, time::unix_ms())
+            });
+            attempts += 1;
             retry.wait().await;
         }
     }
@@ -369,6 +390,11 @@ impl<'a> Executor<'a> {
 
     /// Waits until a submitted task reaches a final state.
     async fn outcome(&self, id: TaskId, task: &Task) -> Result<(TaskState, Ended), ClusterError> {
+        // Only the leader sees when a task starts, so a foreground job lists it as running at once.
+        if self.run.detached.is_none() {
+            self.list(id, task, |listed| listed.state = JobState::Running);
+        }
+
         let mut seen_index = 0;
         loop {
             let body = match &self.run.detached {
@@ -386,7 +412,7 @@ impl<'a> Executor<'a> {
                 Some(detached) => {
                     let record = detached.leader.task_change(id, seen_index).await?;
                     seen_index = record.changed_index;
-                    self.record_in_journal(task, &record);
+                    self.list_record(task, &record);
                     if !record.state.is_final() {
                         continue;
                     }
@@ -405,6 +431,14 @@ impl<'a> Executor<'a> {
                 continue;
             };
 
+            if self.run.detached.is_none() {
+                let error = error.as_deref().map(|error| self.named(error));
+                self.list(id, task, |listed| {
+                    listed.worker = worker.map(|worker| worker.to_string());
+                    listed.end(listed_state(state), error, time::unix_ms());
+                });
+            }
+
             let error = error.unwrap_or_else(|| state.to_string());
             let outcome = match state {
                 TaskState::Completed => Ended::Completed {
@@ -418,24 +452,24 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Updates a task's entry in the task list of a detached job.
-    fn record_in_journal(&self, task: &Task, record: &TaskRecord) {
-        self.run.journal(|journal| {
-            let listed = journal.task(&record.id.to_string());
-            listed.stage.clone_from(&self.run.plans[self.number].name);
-            listed.entries = task.range.len();
-            listed.first = shortened(&task.first, MAX_NAME_BYTES);
+    /// Adds a task to the job's list, or updates it there.
+    fn list(&self, id: TaskId, task: &Task, change: impl FnOnce(&mut JobTask)) {
+        let mut tasks = self.run.tasks.lock();
+        let listed = tasks.task(&id.to_string());
+        listed.stage.clone_from(&self.run.plans[self.number].name);
+        listed.entries = task.range.len();
+        listed.first = shortened(&task.first, MAX_NAME_BYTES);
+        change(listed);
+    }
+
+    /// Lists a detached job's task as the cluster's log has it.
+    fn list_record(&self, task: &Task, record: &TaskRecord) {
+        self.list(record.id, task, |listed| {
             listed.worker = record.worker.map(|worker| worker.to_string());
-            listed.error.clone_from(&record.error);
+            listed.error = record.error.as_deref().map(|error| self.named(error));
             listed.ended_ms = record.state.is_final().then_some(record.changed_ms);
 
-            listed.state = match record.state {
-                TaskState::Pending => JobState::Pending,
-                TaskState::Assigned | TaskState::Running => JobState::Running,
-                TaskState::Completed => JobState::Completed,
-                TaskState::Failed | TaskState::TimedOut => JobState::Failed,
-                TaskState::Cancelled => JobState::Cancelled,
-            };
+            listed.state = listed_state(record.state);
             if listed.state == JobState::Running {
                 listed.started_ms = Some(record.changed_ms);
             }
@@ -589,6 +623,16 @@ impl<'a> Executor<'a> {
                 Err(Error::refused(Kind::NotFound, message))
             }
         }
+    }
+}
+
+fn listed_state(state: TaskState) -> JobState {
+    match state {
+        TaskState::Pending => JobState::Pending,
+        TaskState::Assigned | TaskState::Running => JobState::Running,
+        TaskState::Completed => JobState::Completed,
+        TaskState::Failed | TaskState::TimedOut => JobState::Failed,
+        TaskState::Cancelled => JobState::Cancelled,
     }
 }
 

@@ -128,6 +128,30 @@ impl Input {
         }
     }
 
+    /// The one chunk that `--only` selects: the entry alone, unless the chunks' size is given.
+    pub fn chunk_with(
+        &self,
+        entry: &str,
+        plan: &Plan,
+        mut chunks: Vec<Range<usize>>,
+    ) -> Result<Vec<Range<usize>>, Error> {
+        let is_wanted = |index: &usize| String::from_utf8_lossy(self.name(*index)) == entry;
+        let Some(index) = (0..self.len()).find(is_wanted) else {
+            return Err(Error::Invalid(format!(
+                "the input has no entry `{}`; `--only` takes a name as a failed job prints it, \
+                 such as `{}`",
+                entry.escape_debug(),
+                String::from_utf8_lossy(self.name(0)).escape_debug()
+            )));
+        };
+
+        chunks.retain(|chunk| chunk.contains(&index));
+        if plan.chunk.is_none() && !plan.reduce {
+            chunks.fill(index..index + 1);
+        }
+        Ok(chunks)
+    }
+
     /// The entries of a chunk's input folder. The lines of a list are stored as one file.
     pub async fn part(
         &self,

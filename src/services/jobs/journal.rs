@@ -1,12 +1,12 @@
 //! Sans-IO: the progress of a detached job. A checkpoint stores the journal, and a new leader or a
-//! retry resumes from it.
+//! retry resumes from it. A foreground job uses only the list of tasks.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use super::status::{JobStage, JobState, JobTask, JobTasks};
-use crate::base::Cid;
+use super::status::{FailedTask, JobStage, JobState, JobTask, JobTasks};
+use crate::base::{Cid, OrderBy};
 
 /// The number of tasks that a job lists. Older ones are dropped.
 const MAX_TASKS: usize = 20_000;
@@ -21,6 +21,10 @@ pub struct Journal {
     pub split: BTreeSet<String>,
     /// The completed stages by their numbers, with their notes.
     pub completed: BTreeMap<usize, (JobStage, Vec<String>)>,
+    /// The log and the command of each failed stage's first failed task, which do not belong in the
+    /// cluster's log.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub explained: Vec<FailedTask>,
     /// When the job was submitted or last retried.
     round_ms: u64,
     /// The listed tasks, by sequence number.
@@ -67,6 +71,7 @@ impl Journal {
     /// tasks count as retried.
     pub fn resume(&mut self, round_ms: u64) {
         if std::mem::replace(&mut self.round_ms, round_ms) != round_ms {
+            self.explained.clear();
             for task in self.tasks.values_mut() {
                 if task.state == JobState::Failed {
                     task.state = JobState::Retried;
@@ -89,6 +94,14 @@ impl Journal {
                 task.ended_ms = Some(now_ms);
             }
         }
+    }
+
+    /// Drops all but `limit` tasks of a job that has ended. Failed ones stay, then the latest.
+    pub fn keep_tasks(&mut self, limit: usize) {
+        let mut tasks = Vec::from_iter(std::mem::take(&mut self.tasks));
+        tasks.order_by_key(|(number, task)| (task.state == JobState::Failed, *number));
+        self.tasks = tasks.into_iter().rev().take(limit).collect();
+        self.numbers.clear();
     }
 
     /// Lists up to `limit` tasks with sequence numbers above `after`.

@@ -1,15 +1,18 @@
-//! Reads the logs of a detached job's tasks.
+//! Reads the logs of a job's tasks.
 
 use std::{collections::HashMap, time::Duration};
 
 use futures::{FutureExt, Stream, StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Error, JobState, JobStatus, JobTasks, Jobs, Request, status::JobTask};
-use crate::cluster::Fence;
+use super::{Error, JobState, JobStatus, JobTasks, Jobs, Request, scripts, status::JobTask};
+use crate::{
+    cluster::{ClusterError, Fence, TaskId, TaskOutput},
+    work::plain_text,
+};
 
 /// The maximum number of logs that are read concurrently.
 const READS: usize = 16;
@@ -17,6 +20,12 @@ const READS: usize = 16;
 const POLL_INTERVAL_MS: u32 = 500;
 /// The size of a log's tail in a response that is not streamed.
 const TAIL_BYTES: usize = 2_048;
+/// The limits of the end of a log that explains a failure.
+const END_BYTES: usize = 4_096;
+const END_LINES: usize = 40;
+/// How much of a log is read for that. Progress bars may take most of it.
+const END_READ_BYTES: u64 = 64 * 1024;
+const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// An incomplete line is held back until it reaches this length.
 const MAX_LINE_BYTES: usize = 4_096;
 
@@ -36,7 +45,9 @@ pub struct JobLog {
 }
 
 impl JobLog {
-    fn new(task: JobTask, text: String) -> Self {
+    fn new(job: &JobStatus, task: JobTask, text: &str) -> Self {
+        let stage = job.stages.iter().find(|stage| stage.name == task.stage);
+        let text = scripts::with_name(text, stage.and_then(|stage| stage.script.as_deref()));
         JobLog {
             task: task.id,
             stage: task.stage,
@@ -55,7 +66,7 @@ struct Cursor {
     is_done: bool,
 }
 
-type Sink = mpsc::Sender<Result<JobLog, Error>>;
+type Sink = mpsc::Sender<JobLog>;
 
 impl Jobs {
     /// Streams the logs of a job's tasks, optionally only of those in `state`. With `follow`,
@@ -68,17 +79,23 @@ impl Jobs {
     ) -> impl Stream<Item = Result<JobLog, Error>> + use<> {
         let jobs = self.clone();
         let (sink, logs) = mpsc::channel(READS);
+        let (done, outcome) = oneshot::channel();
         self.tasks.spawn("logs of a job", async move {
             tokio::select! {
-                sent = jobs.send_logs(id, state, follow, &sink).boxed() => {
-                    if let Err(error) = sent {
-                        let _ = sink.send(Err(error)).await;
-                    }
-                }
+                sent = jobs.send_logs(id, state, follow, &sink).boxed() => drop(done.send(sent)),
                 () = sink.closed() => {}
             }
         });
-        ReceiverStream::new(logs)
+
+        // A node that stops drops the task, and the logs so far must not look complete.
+        let error = async {
+            outcome
+                .await
+                .unwrap_or(Err(ClusterError::Stopped.into()))
+                .err()
+        };
+        let error = stream::once(error).filter_map(|error| async { error.map(Err) });
+        ReceiverStream::new(logs).map(Ok).chain(error)
     }
 
     async fn send_logs(
@@ -124,7 +141,7 @@ impl Jobs {
                 while let Some((task, text, cursor)) = logs.next().await {
                     next_cursors.insert(task.id.clone(), cursor);
                     if !text.is_empty() {
-                        let _ = sink.send(Ok(JobLog::new(task, text))).await;
+                        let _ = sink.send(JobLog::new(&status, task, &text)).await;
                     }
                 }
                 after = page.next;
@@ -139,14 +156,66 @@ impl Jobs {
     }
 
     /// Reads the last [`TAIL_BYTES`] of each task's log.
-    pub(super) async fn log_tails(&self, tasks: Vec<JobTask>) -> Vec<JobLog> {
+    pub(super) async fn log_tails(&self, job: &JobStatus, tasks: Vec<JobTask>) -> Vec<JobLog> {
         let read = |task: JobTask| async move {
             let mut text = self.read_log(&task, &mut Cursor::default(), true).await;
             let text =
                 text.split_off(text.ceil_char_boundary(text.len().saturating_sub(TAIL_BYTES)));
-            JobLog::new(task, text)
+            JobLog::new(job, task, &text)
         };
         futures::future::join_all(tasks.into_iter().map(read)).await
+    }
+
+    /// The last lines of an ended task's log, as plain text. `None` if it has none, or if its worker
+    /// does not answer.
+    pub(super) async fn log_end(&self, task: TaskId, script: Option<&str>) -> Option<String> {
+        let reading = async {
+            let mut part = self.read_part(task, Cursor::default()).await.ok()?;
+            let start = part.printed.saturating_sub(END_READ_BYTES);
+            let mut bytes = Vec::new();
+            let mut offset = start;
+
+            loop {
+                if part.offset >= start {
+                    offset = part.offset + part.data.len() as u64;
+                    bytes.extend(&part.data);
+                }
+                let is_complete = offset >= part.printed || bytes.len() as u64 >= END_READ_BYTES;
+                if is_complete || part.data.is_empty() {
+                    return Some(bytes);
+                }
+
+                let cursor = Cursor {
+                    attempt: part.fence,
+                    offset,
+                    is_done: false,
+                };
+                part = self.read_part(task, cursor).await.ok()?;
+            }
+        };
+        let bytes = tokio::time::timeout(END_TIMEOUT, reading).await.ok()??;
+
+        let text = scripts::with_name(&plain_text(&String::from_utf8_lossy(&bytes)), script);
+        let text = text.trim_end();
+        let before_lines = text.rmatch_indices('\n').nth(END_LINES - 1);
+        let by_lines = before_lines.map_or(0, |(at, _)| at + 1);
+        let by_bytes = text.ceil_char_boundary(text.len().saturating_sub(END_BYTES));
+        Some(text[by_lines.max(by_bytes)..].to_owned()).filter(|text| !text.is_empty())
+    }
+
+    /// Reads the part of a log at `cursor`, from the task's worker.
+    async fn read_part(&self, task: TaskId, cursor: Cursor) -> Result<TaskOutput, ClusterError> {
+        let Cursor {
+            attempt, offset, ..
+        } = cursor;
+        if let Some(part) = self.runner.output_here(task, attempt, offset).await {
+            return Ok(part);
+        }
+
+        let reading = self
+            .cluster()?
+            .task_output(task, attempt, offset, Duration::ZERO);
+        reading.boxed().await
     }
 
     /// Reads a task's log from `cursor`, and advances the cursor. `is_last` marks the final read.
@@ -156,21 +225,23 @@ impl Jobs {
         };
         cursor.is_done = is_last || task.state.has_ended();
 
+        let me = self.content.repo().peer_id();
         let mut bytes = Vec::new();
         let mut remarks = Vec::new();
         let mut until = None;
         // Stop at the length that the first read reports: the program may print faster than this
         // reads.
-        while let Some(cluster) = &self.cluster
-            && task.worker.is_some()
+        while (task.worker.is_some() || task.state == JobState::Running)
             && until.is_none_or(|until| cursor.offset < until)
         {
-            match cluster
-                .task_output(id, cursor.attempt, cursor.offset, Duration::ZERO)
-                .boxed()
-                .await
-            {
+            match self.read_part(id, *cursor).await {
                 Ok(part) if part.data.is_empty() => break,
+                // The task ran on this node alone, and printed nothing that is still kept.
+                Err(ClusterError::NotMember | ClusterError::NoTask { .. })
+                    if task.started_ms.is_none() && task.worker == Some(me.to_string()) =>
+                {
+                    break;
+                }
                 Ok(part) => {
                     if part.offset > cursor.offset {
                         let skipped = part.offset - cursor.offset;

@@ -1,8 +1,10 @@
 //! Jobs: runs kinds of tasks over the entries of a folder or the lines of a list, in stages, and
 //! merges the results.
 //!
-//! A foreground job lives in the node that runs it; a detached one in the cluster's log, and the
-//! `leader` runs it. Both use `run`, in which `input` and `chunks` divide a stage's input, `stage`
+//! A foreground job lives in the node that runs it, and in its `history`; a detached one in the
+//! cluster's log, and the `leader` runs it.
+//!
+//! Both use `run`, in which `input` and `chunks` divide a stage's input, `stage`
 //! runs its tasks or takes their results from `reuse`, and `results` merges them. Invariant: the
 //! result does not depend on where or in which order tasks run, nor on reuse. Start with
 //! [`Jobs::run`] and [`Jobs::submit`].
@@ -12,6 +14,7 @@ mod calls;
 mod chunks;
 mod error;
 mod executor;
+mod history;
 mod holds;
 mod input;
 mod journal;
@@ -23,9 +26,11 @@ mod logs;
 mod planning;
 mod quota;
 mod remote;
+mod repeat;
 mod results;
 mod reuse;
 mod run;
+mod scripts;
 mod spec;
 mod stage;
 mod status;
@@ -43,6 +48,7 @@ pub use self::calls::Request;
 pub use self::error::Error;
 pub use self::links::name_some;
 pub use self::logs::JobLog;
+pub use self::repeat::{option as shell_option, shell_word};
 pub use self::status::{JobList, JobStage, JobState, JobStatus, JobTasks, RemovedJob};
 pub use self::{
     spec::Job,
@@ -80,6 +86,7 @@ pub struct Jobs {
     stopping: CancellationToken,
     /// Tracks the stages that still have tasks to cancel or results to cache.
     stages: TaskTracker,
+    history: Arc<history::History>,
 }
 
 impl Jobs {
@@ -104,6 +111,7 @@ impl Jobs {
             tasks: tasks.clone(),
             stopping: CancellationToken::new(),
             stages: TaskTracker::new(),
+            history: Arc::default(),
         };
 
         if let Some((net, cluster)) = online {
@@ -235,6 +243,17 @@ impl Jobs {
         .await?;
         Ok(self.link(name, file.cid).await?.0)
     }
+}
+
+/// An ID for a foreground job.
+pub fn new_job_id() -> String {
+    job_id(&random::bytes())
+}
+
+fn job_id(bytes: &[u8; 32]) -> String {
+    data_encoding::BASE32_NOPAD
+        .encode(&bytes[..10])
+        .to_ascii_lowercase()
 }
 
 fn to_json(value: &impl serde::Serialize) -> String {

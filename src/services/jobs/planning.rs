@@ -30,10 +30,11 @@ impl Plan {
             return files;
         };
 
+        let pattern_bytes = self.patterns.iter().map(String::len).sum();
         let mut selected = Vec::new();
         for file in files {
             // At worst, each byte of the path is compared with each byte of the patterns.
-            heavy::step(file.name.len().saturating_mul(self.glob_bytes)).await;
+            heavy::step(file.name.len().saturating_mul(pattern_bytes)).await;
             if glob.is_match(OsStr::from_bytes(&file.name)) {
                 selected.push(file);
             }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    Error, Job, JobOutput, JobStage, JobState, Jobs,
+    Error, Job, JobOutput, JobStage, JobState, JobStatus, Jobs,
     holds::Holds,
     journal::{Journal, stage_key},
     remote::Remote,
@@ -16,7 +16,7 @@ use super::{
     stage::{self, Outcome},
 };
 use crate::{
-    base::{Cid, PeerId, Role, alongside, retry::is_transient, time},
+    base::{Cid, Kind, PeerId, Role, alongside, retry::is_transient, time},
     cluster::{
         Cluster, ClusterError,
         catalog::{Entry, USER},
@@ -47,6 +47,8 @@ pub struct Run<'a> {
     pub author: PeerId,
     pub progress: &'a watch::Sender<Vec<JobStage>>,
     pub holds: &'a Holds<'a>,
+    /// The list of the job's tasks.
+    pub tasks: &'a Mutex<Journal>,
     pub detached: Option<Detached<'a>>,
 }
 
@@ -61,9 +63,10 @@ pub struct Detached<'a> {
 
 impl Jobs {
     /// Runs a job in the foreground and pins its results on this node. Dropping the future cancels
-    /// its tasks.
+    /// its tasks. It is listed under `id`, which [`new_job_id`](super::new_job_id) has made.
     pub async fn run(
         &self,
+        id: &str,
         mut job: Job,
         progress: &watch::Sender<Vec<JobStage>>,
     ) -> Result<JobOutput, Error> {
@@ -85,7 +88,7 @@ impl Jobs {
         };
 
         let running = jobs
-            .run_checked(job, progress, self.retention().boxed())
+            .run_checked(id, job, progress, self.retention().boxed())
             .boxed();
         self.stopping
             .run_until_cancelled(running)
@@ -106,14 +109,15 @@ impl Jobs {
         (seconds > 0).then(|| Duration::from_secs(seconds))
     }
 
-    /// Runs a validated job, then pushes its result, or pins it for the time of `retention`.
+    /// Runs a validated job until it ends or a user cancels it, and records it in the history.
     async fn run_checked(
         &self,
+        id: &str,
         mut job: Job,
         progress: &watch::Sender<Vec<JobStage>>,
         retention: BoxFuture<'_, Option<Duration>>,
     ) -> Result<JobOutput, Error> {
-        let inputs = self.resolve_inputs(&mut job).await?;
+        let inputs = self.resolve_with_scripts(&mut job).await?;
         let spread = self
             .prepare_for_spread(&inputs)
             .await
@@ -130,6 +134,22 @@ impl Jobs {
 
         let author = self.content.repo().keypair().public().to_peer_id();
         let plans = self.plan(&job, author).await?;
+        let status = JobStatus {
+            id: id.into(),
+            name: job.shown_name(&plans[0]),
+            foreground: true,
+            state: JobState::Running,
+            author: author.to_string(),
+            over: job.over.clone(),
+            push: job.push.clone(),
+            created_ms: time::unix_ms(),
+            ..JobStatus::default()
+        };
+        let recorder = self
+            .begin_record(status, progress.subscribe())
+            .boxed()
+            .await;
+
         let run = Run {
             jobs: self,
             spread,
@@ -138,9 +158,31 @@ impl Jobs {
             author,
             progress,
             holds: &holds,
+            tasks: recorder.tasks(),
             detached: None,
         };
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.run_and_keep(&run, retention).boxed() => outcome,
+            () = recorder.cancelled() => {
+                return Err(Error::refused(Kind::Conflict, format!("job {id} was cancelled")));
+            }
+        };
 
+        recorder.end(&outcome);
+        let id = Some(id.to_owned());
+        outcome.map(|output| JobOutput { id, ..output })
+    }
+
+    /// Runs the stages, then pushes the result, or pins it for the time of `retention`.
+    async fn run_and_keep(
+        &self,
+        run: &Run<'_>,
+        retention: BoxFuture<'_, Option<Duration>>,
+    ) -> Result<JobOutput, Error> {
+        let Run {
+            job, plans, holds, ..
+        } = *run;
         let leasing = holds
             .remote
             .as_ref()
@@ -156,7 +198,7 @@ impl Jobs {
 
         let mut outcome = match outcome {
             Ok(mut output) if output.failed.is_empty() => {
-                self.push(None, &job, last).await.map(|version| {
+                self.push(None, job, last).await.map(|version| {
                     output.set_pushed(version);
                     output
                 })
@@ -173,10 +215,7 @@ impl Jobs {
         }
 
         // Pin the last result even after an error: the earlier stages may have taken hours.
-        let name = format!(
-            "job result: {}",
-            job.name.as_ref().unwrap_or(&plans[0].name)
-        );
+        let name = format!("job result: {}", job.shown_name(&plans[0]));
         let retention = retention.await;
         if holds.active_remote().is_none() || self.content.has_all_blocks(&last).boxed().await? {
             self.pin_result(last, name, retention).await?;

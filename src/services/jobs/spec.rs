@@ -56,7 +56,7 @@ pub struct Job {
     pub params: BTreeMap<String, String>,
     /// Priority of every task.
     pub priority: u8,
-    /// Name of the job. Defaults to the name of its first stage.
+    /// Name of the job. Defaults to the name of its first script or stage.
     #[serde(skip_serializing_if = "is_unset")]
     pub name: Option<String>,
     /// CID of a program to run, instead of `kind`.
@@ -69,6 +69,10 @@ pub struct Job {
     /// The first stage gets only the files, at any depth, that match one of these patterns.
     #[serde(skip_serializing_if = "is_unset")]
     pub glob: Vec<String>,
+    /// Runs only the first stage's task with this entry: a path in the input, or a line of a list.
+    /// Not for detached jobs.
+    #[serde(skip_serializing_if = "is_unset")]
+    pub only: Option<String>,
     /// The first stage's program runs once for each file, and its standard output is the result.
     #[serde(skip_serializing_if = "is_unset")]
     pub each: bool,
@@ -99,6 +103,10 @@ pub struct Job {
     #[serde(skip)]
     #[doc(hidden)]
     pub is_unpinned: bool,
+    /// The name of each stage's script, where it is known.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub scripts: Vec<Option<String>>,
 }
 
 /// The description of a stage. Omitted settings are inherited from the job.
@@ -203,6 +211,7 @@ pub(super) struct Plan {
     pub name: String,
     pub kind: String,
     pub program: Option<String>,
+    pub script: Option<String>,
     pub over: Source,
     pub with: BTreeMap<String, Source>,
     /// The indices of all stages that this stage depends on.
@@ -210,8 +219,8 @@ pub(super) struct Plan {
     pub params: BTreeMap<String, String>,
     pub chunk: Option<NonZeroUsize>,
     pub glob: Option<GlobSet>,
-    /// The total length of the patterns in `glob`.
-    pub glob_bytes: usize,
+    /// The patterns in `glob`.
+    pub patterns: Vec<String>,
     pub each: bool,
     pub reduce: bool,
     pub reuse: Option<bool>,
@@ -315,6 +324,18 @@ impl Job {
         Ok(stages.iter().map(|stage| stage.kind().to_owned()).collect())
     }
 
+    /// The program of each stage.
+    pub(super) fn programs(&self) -> Result<Vec<Option<String>>, Error> {
+        let stages = self.all_stages().map_err(Error::Invalid)?;
+        Ok(stages.into_iter().map(|stage| stage.program).collect())
+    }
+
+    /// The name in lists and pins. `first` is the plan of the first stage.
+    pub(super) fn shown_name(&self, first: &Plan) -> String {
+        let name = self.name.as_ref().or(first.script.as_ref());
+        name.unwrap_or(&first.name).clone()
+    }
+
     /// The work of [`Job::plan`], which can take seconds.
     pub(super) fn plan_blocking(&self) -> Result<Vec<Plan>, Error> {
         let stages = self.all_stages().map_err(Error::Invalid)?;
@@ -350,6 +371,10 @@ impl Job {
         require(
             !self.refresh || self.reuse != Some(false),
             "`--refresh` cannot be used with `--reuse=false`",
+        )?;
+        require(
+            self.only.is_none() || self.push.is_none(),
+            "`--only` cannot be used with `--push`, because the version would lack the other results",
         )?;
 
         let mut stages = self.stages.clone();
@@ -476,13 +501,14 @@ impl Job {
             },
             kind: stage.kind().into(),
             program: stage.program.clone(),
+            script: self.scripts.get(index).cloned().flatten(),
             over,
             with,
             after,
             params,
             chunk: stage.chunk.or(self.chunk),
             glob,
-            glob_bytes: stage.glob.iter().map(String::len).sum(),
+            patterns: stage.glob.clone(),
             each: stage.each,
             reduce: stage.reduce,
             reuse: stage.reuse.or(self.reuse).or(self.refresh.then_some(true)),

@@ -1,6 +1,7 @@
 //! One stage of a job: gets a result for each chunk, a limited number at a time, splits failed
 //! chunks, and merges the results.
 
+mod failure;
 mod joint;
 
 use std::{
@@ -15,7 +16,7 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 
-use self::joint::Joining;
+use self::{failure::FirstFailure, joint::Joining};
 use super::{
     Error, FailedTask, JobState,
     executor::{Ended, Executor, MAX_AT_ONCE, Task},
@@ -23,6 +24,7 @@ use super::{
     journal::chunk_key,
     links,
     locality::Locality,
+    repeat::StageContent,
     results::{Results, store_paths},
     reuse::Reuse,
     run::Run,
@@ -118,6 +120,8 @@ struct Stage<'a> {
     reuse: Option<Reuse>,
     joining: Option<Joining>,
     is_handler_broken: AtomicBool,
+    stage_content: StageContent,
+    first_failure: FirstFailure,
 }
 
 /// Runs stage `number` of a job.
@@ -128,9 +132,15 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let mut notes = Vec::new();
     let over = run.resolve(&plan.over).await?;
     let is_reused = plan.reuse == Some(true);
+    let mut stage_content = StageContent {
+        over,
+        program: None,
+        with: Vec::new(),
+    };
 
     for (name, source) in &plan.with {
         let root = run.resolve(source).await?;
+        stage_content.with.push((name.clone(), root));
         shared.push(jobs.link(name, root).await?.0);
         notes.extend(links::check_shared(jobs, name, root).boxed().await?);
     }
@@ -140,10 +150,13 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let locality = Locality::arrange(jobs, &mut input, plan, is_reused)
         .boxed()
         .await;
-    let chunks = locality.align(input.chunks(plan, is_reused), plan, is_reused);
+    let mut chunks = locality.align(input.chunks(plan, is_reused), plan, is_reused);
+    if let (0, Some(entry)) = (number, &run.job.only) {
+        chunks = input.chunk_with(entry, plan, chunks)?;
+    }
     run.update(number, |progress| {
         progress.over = Some(over.to_string());
-        progress.entries = input.len();
+        progress.entries = chunks.iter().map(Range::len).sum();
         progress.tasks = chunks.len();
     });
 
@@ -154,9 +167,9 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
             .await?;
     }
     if let Some(program) = &plan.program {
-        run.send_program(&mut params, jobs.resolve(program).await?)
-            .boxed()
-            .await?;
+        let program = jobs.resolve(program).await?;
+        stage_content.program = Some(program);
+        run.send_program(&mut params, program).boxed().await?;
     }
     run.share_entries(&mut params, plan).boxed().await;
     if let Some(chunker) = jobs.chunker_of(run.job).boxed().await? {
@@ -196,6 +209,8 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         reuse,
         joining,
         is_handler_broken: AtomicBool::new(false),
+        stage_content,
+        first_failure: FirstFailure::default(),
     };
 
     let mut results = Results::default();
@@ -558,17 +573,19 @@ impl Stage<'_> {
                     tokio::time::sleep(self.plan.retry_delay).await;
                     continue;
                 }
-                Ended::Failed(error) | Ended::Stopped(error) => Step::Failed(error),
+                Ended::Failed(error) | Ended::Stopped(error) => {
+                    let id = self.note_failure(part.range.start, id).boxed().await;
+                    return Ok((id, Step::Failed(error)));
+                }
             };
             return Ok((id, step));
         }
     }
 
-    /// Sets a task's state in the task list of a detached job.
+    /// Sets a task's state in the job's list of tasks.
     fn mark(&self, task: Option<TaskId>, state: JobState) {
         if let Some(id) = task {
-            self.run
-                .journal(|journal| journal.task(&id.to_string()).state = state);
+            self.run.tasks.lock().task(&id.to_string()).state = state;
         }
     }
 
@@ -652,10 +669,14 @@ impl Stage<'_> {
             let entries = range.map(|index| self.name(index)).collect();
             failed.push(FailedTask {
                 id: id.map(|id| id.to_string()),
-                error,
+                error: self.executor.named(&error),
                 entries,
+                stage: Some(self.plan.name.clone()),
+                log: None,
+                repeat: None,
             });
         }
+        self.explain(&mut failed);
 
         self.run.update(self.number, |progress| {
             progress.failed = failed.len();
@@ -668,13 +689,14 @@ impl Stage<'_> {
     /// returns the error.
     async fn reject(&self, range: Range<usize>, id: Option<TaskId>, error: String) -> String {
         if let Ok(task) = self.store_input(range).boxed().await {
-            self.run.journal(|journal| {
-                journal.results.remove(&chunk_key(self.number, &task.input));
-                if let Some(task) = id.map(|id| journal.task(&id.to_string())) {
-                    task.state = JobState::Failed;
-                    task.error = Some(error.clone());
-                }
-            });
+            let key = chunk_key(self.number, &task.input);
+            self.run.journal(|journal| journal.results.remove(&key));
+        }
+
+        let mut tasks = self.run.tasks.lock();
+        if let Some(task) = id.map(|id| tasks.task(&id.to_string())) {
+            task.state = JobState::Failed;
+            task.error = Some(error.clone());
         }
         error
     }

@@ -3,8 +3,18 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::spec::Plan;
+use super::{Error, spec::Plan};
 use crate::registry::Version;
+
+// The maximum page sizes.
+pub(super) const PAGE_JOBS: usize = 100;
+pub(super) const PAGE_TASKS: usize = 1_000;
+/// The maximum number of failed tasks in a job's status.
+const MAX_FAILED: usize = 20;
+/// The maximum number of entry names listed for a failed task.
+const MAX_NAMES: usize = 10;
+/// The maximum length of a name or an error in a job's status.
+const MAX_TEXT_BYTES: usize = 500;
 
 /// The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace
 /// it, `retried` when one does.
@@ -47,6 +57,9 @@ impl JobState {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct JobOutput {
+    /// Job ID
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// CID of the folder with the results
     pub cid: String,
     /// Number of entries
@@ -70,6 +83,13 @@ pub struct JobOutput {
 }
 
 impl JobOutput {
+    /// The failed tasks that have a log or a command.
+    pub(super) fn explained(&self) -> Vec<FailedTask> {
+        let is_explained = |task: &&FailedTask| task.log.is_some() || task.repeat.is_some();
+        let explained = self.failed.iter().filter(is_explained);
+        explained.map(FailedTask::truncated).collect()
+    }
+
     pub(super) fn set_pushed(&mut self, version: Option<Version>) {
         if let Some(Version {
             reference,
@@ -93,6 +113,37 @@ pub struct FailedTask {
     pub error: String,
     /// Names of the task's entries
     pub entries: Vec<String>,
+    /// Name of the task's stage
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stage: Option<String>,
+    /// The end of the task's log, as plain text; only for the first failed task of a stage
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<String>,
+    /// A shell command that runs this input again on one machine; only for the same task
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeat: Option<String>,
+}
+
+impl FailedTask {
+    /// Shortens the task's names and error for a job's status.
+    fn truncated(&self) -> FailedTask {
+        let entries = self.entries.iter().take(MAX_NAMES);
+        FailedTask {
+            id: self.id.clone(),
+            error: shortened(&self.error, MAX_TEXT_BYTES),
+            entries: Vec::from_iter(entries.map(|name| shortened(name, MAX_TEXT_BYTES))),
+            stage: self.stage.clone(),
+            log: self.log.clone(),
+            repeat: self.repeat.clone(),
+        }
+    }
+
+    /// Removes the log and the command, which show the job's input.
+    #[doc(hidden)]
+    pub fn remove_explanation(&mut self) {
+        self.log = None;
+        self.repeat = None;
+    }
 }
 
 /// The progress of a stage of a job.
@@ -102,6 +153,9 @@ pub struct JobStage {
     pub name: String,
     /// Task kind
     pub kind: String,
+    /// Name of the stage's script
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub script: Option<String>,
     /// `pending`, `running`, `completed`, `failed` or `cancelled`
     pub state: JobState,
     /// CID of the input, once the stage has started
@@ -133,18 +187,22 @@ impl JobStage {
         JobStage {
             name: plan.name.clone(),
             kind: plan.kind.clone(),
+            script: plan.script.clone(),
             ..JobStage::default()
         }
     }
 }
 
-/// A detached job.
+/// A detached job, or a foreground job of this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct JobStatus {
     /// Job ID
     pub id: String,
     /// Name of the job
     pub name: String,
+    /// Whether the job runs or ran in the foreground
+    #[serde(default)]
+    pub foreground: bool,
     /// `pending` while its input is copied, `running`, `completed`, `failed` or `cancelled`
     pub state: JobState,
     /// Peer ID of the node that submitted the job
@@ -200,6 +258,44 @@ impl JobStatus {
         self.stages = stages;
     }
 
+    /// The status as a list shows it.
+    pub(super) fn summary(mut self) -> Self {
+        self.failed.truncate(1);
+        self.failed
+            .iter_mut()
+            .for_each(FailedTask::remove_explanation);
+        self
+    }
+
+    /// Ends the job as completed or failed.
+    pub(super) fn set_outcome(
+        &mut self,
+        outcome: &Result<JobOutput, Error>,
+        stages: Vec<JobStage>,
+        now_ms: u64,
+    ) {
+        self.cid = stages.iter().rev().find_map(|stage| stage.cid.clone());
+        self.error = match outcome {
+            Ok(output) => {
+                let JobOutput { failed, tasks, .. } = output;
+                self.pushed.clone_from(&output.pushed);
+                self.notes.clone_from(&output.notes);
+                self.failed =
+                    Vec::from_iter(failed.iter().take(MAX_FAILED).map(FailedTask::truncated));
+                (!failed.is_empty())
+                    .then(|| format!("{} of {tasks} tasks did not complete", failed.len()))
+            }
+            Err(error) => Some(shortened(&error.to_string(), MAX_TEXT_BYTES)),
+        };
+
+        let state = if self.error.is_some() {
+            JobState::Failed
+        } else {
+            JobState::Completed
+        };
+        self.end(state, stages, now_ms);
+    }
+
     /// Moves the job and its running stages to the final `state`.
     pub(super) fn end(&mut self, state: JobState, mut stages: Vec<JobStage>, now_ms: u64) {
         for stage in stages
@@ -222,10 +318,13 @@ impl JobStatus {
 pub struct RemovedJob {
     /// Job ID
     pub id: String,
+    /// Whether the job ran in the foreground; its result then stays pinned until that pin expires
+    #[serde(default)]
+    pub foreground: bool,
 }
 
-/// A page of the detached jobs.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+/// A page of jobs.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct JobList {
     /// The jobs, the newest first
     pub jobs: Vec<JobStatus>,
@@ -233,7 +332,7 @@ pub struct JobList {
     pub next: Option<String>,
 }
 
-/// A task of a detached job.
+/// A task of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct JobTask {
     /// Task ID
@@ -255,6 +354,14 @@ pub struct JobTask {
     pub first: String,
     /// Why the task failed
     pub error: Option<String>,
+}
+
+impl JobTask {
+    pub(super) fn end(&mut self, state: JobState, error: Option<String>, now_ms: u64) {
+        self.state = state;
+        self.error = error;
+        self.ended_ms = Some(now_ms);
+    }
 }
 
 /// A page of a job's tasks.

@@ -10,6 +10,7 @@ mod bundle;
 mod compat;
 mod error;
 mod handler;
+mod plain;
 mod process;
 mod programs;
 mod runner;
@@ -22,6 +23,9 @@ pub use builtin::InputTask;
 pub(crate) use bundle::Bundle;
 pub use error::WorkError;
 pub use handler::{Noop, Registry, TaskContext, TaskHandler, TaskResult};
+#[doc(hidden)]
+pub use plain::plain_text;
+pub(crate) use process::SENT_PROGRAM;
 pub use process::{ProcessHandler, ProcessLimits, run_supervisor};
 #[doc(hidden)]
 pub use programs::{HandlerNote, Programs};

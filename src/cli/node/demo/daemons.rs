@@ -10,6 +10,7 @@ use crate::{
     base::retry::{self, Retry},
     config::settings::FILE_VARIABLE,
     http::Client,
+    jobs::shell_word,
 };
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -386,7 +387,7 @@ impl Daemons {
             .unwrap_or_default();
         format!(
             "{} --api-url {api} {rest}",
-            quoted(&self.binary.to_string_lossy())
+            shell_word(&self.binary.to_string_lossy())
         )
     }
 }
@@ -402,16 +403,6 @@ async fn watch_blocks(client: Client, progress: Progress) {
             highest = blocks;
             progress.advance();
         }
-    }
-}
-
-/// Quotes a word for a shell.
-fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:,=@%".contains(c);
-    if word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 
@@ -502,25 +493,4 @@ where
             log.push_back(line);
         }
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shell_reads_back_what_was_quoted() {
-        for word in [
-            "/usr/bin/ipfs-kit",
-            "/my tools/ipfs-kit",
-            "/it's/$HOME/`x`/\"y\"",
-            "ä b",
-        ] {
-            let out = std::process::Command::new("sh")
-                .args(["-c", &format!("printf %s {}", quoted(word))])
-                .output();
-            assert_eq!(String::from_utf8(out.unwrap().stdout).unwrap(), word);
-        }
-        assert_eq!(quoted("/usr/bin/ipfs-kit"), "/usr/bin/ipfs-kit");
-    }
 }

@@ -9,6 +9,7 @@ mod input;
 mod model;
 mod progress;
 mod reporter;
+mod shapes;
 mod steps;
 mod workload;
 

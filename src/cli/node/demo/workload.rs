@@ -1,4 +1,4 @@
-//! The demo's later steps, which put the cluster to use: a pin, a search, a setting, a dataset, a
+//! The demo's later steps, which put the cluster to use: a pin, a search, a setting, two datasets, a
 //! model and two jobs.
 
 use std::fs;
@@ -9,12 +9,13 @@ use serde_json::Value;
 use super::{
     daemons::{Daemons, items, text},
     input::Input,
-    model,
+    model, shapes,
     steps::LEECHER,
 };
 use crate::{cluster::replication::ReplicaState, jobs::JobState};
 
 const MODEL: &str = "next-byte";
+const SHAPES: &str = "shapes";
 const ADDED_LINE: &str = "\nThe demo has added this line.\n";
 
 /// The steps that run on the master whose dashboard the demo names.
@@ -34,6 +35,7 @@ impl Workload<'_> {
         let [original, changed] = self.edit(cid).await?;
         let dataset = self.push_dataset(&original, &changed).await?;
         self.push_model(&dataset).await?;
+        self.push_shapes().await?;
 
         self.run_job(
             "A detached job counts the words again, in many tasks",
@@ -242,6 +244,37 @@ impl Workload<'_> {
         step.done(format!(
             "{version} has {accuracy} on {} held-out bytes",
             model.tested
+        ));
+        Ok(())
+    }
+
+    async fn push_shapes(&self) -> Result<(), String> {
+        let title =
+            "The demo draws pictures, and pushes them with a table for the dashboard to show";
+        let step = self.daemons.reporter.step(title);
+
+        let folder = self.daemons.folder.join("shapes");
+        let pictures = shapes::write(&folder)
+            .map_err(|error| format!("failed to write {}: {error}", folder.display()))?;
+
+        // The user's input may have the same name.
+        let name = if self.input.name == SHAPES {
+            "drawn-shapes"
+        } else {
+            SHAPES
+        };
+        let folder = folder.to_string_lossy();
+        let push = [
+            "dataset",
+            "push",
+            name,
+            &folder,
+            "--message",
+            "Draw the shapes",
+        ];
+        let version = text(&self.call(&push).await?, "reference")?;
+        step.done(format!(
+            "{version} has {pictures} pictures, shapes.csv and a README"
         ));
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control detached
-//! jobs.
+//! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control jobs.
 
 use std::time::Duration;
 
@@ -8,8 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    failure,
     output::OutputArgs,
     report::{self, Reporter},
+    run::is_standalone,
 };
 use crate::{
     cli::{
@@ -18,15 +19,16 @@ use crate::{
         reach,
         tasks::task::Line,
     },
-    http::Client,
-    jobs::{JobList, JobLog, JobState, JobStatus},
+    http::{Client, ClientError},
+    jobs::{JobList, JobLog, JobState, JobStatus, RemovedJob},
+    work::plain_text,
 };
 
 const STATUS_ROUTE: &str = "/api/v1/jobs/status";
 
 #[derive(Subcommand, Debug)]
 pub enum ControlCommand {
-    /// List detached jobs, newest first
+    /// List the cluster's detached jobs and this node's foreground jobs, newest first
     #[command(visible_alias = "ls", after_help = json_help::<ListOutput>("Examples:
   ipfs-kit job list
   ipfs-kit job list --state failed"))]
@@ -39,7 +41,7 @@ pub enum ControlCommand {
     #[command(after_help = json_help::<JobStatus>("Examples:
   ipfs-kit job status JOB"))]
     Status {
-        /// Job ID, as printed by `job run --detach`
+        /// Job ID, as printed by `job list`
         id: String,
     },
     /// Wait for a job to end
@@ -50,7 +52,7 @@ Ctrl-C and `--timeout` stop the wait, not the job.
 Examples:
   ipfs-kit job wait JOB -o results"))]
     Wait {
-        /// Job ID, as printed by `job run --detach`
+        /// Job ID, as printed by `job list`
         id: String,
         #[command(flatten)]
         output: OutputArgs,
@@ -61,7 +63,7 @@ Examples:
   ipfs-kit job logs JOB --follow
   ipfs-kit job logs JOB --failed")]
     Logs {
-        /// Job ID, as printed by `job run --detach`
+        /// Job ID, as printed by `job list`
         id: String,
         /// Keep printing until the job ends
         #[arg(short, long)]
@@ -74,14 +76,14 @@ Examples:
     #[command(after_help = json_help::<Changed>("Examples:
   ipfs-kit job cancel JOB"))]
     Cancel {
-        /// Job ID, as printed by `job run --detach`
+        /// Job ID, as printed by `job list`
         id: String,
     },
     /// Run the remaining tasks of a failed or cancelled job
     #[command(after_help = json_help::<Changed>("Examples:
   ipfs-kit job retry JOB"))]
     Retry {
-        /// Job ID, as printed by `job run --detach`
+        /// Job ID, as printed by `job list`
         id: String,
         /// Discard the results so far and run everything again; use it if the job's checkpoint is
         /// lost
@@ -122,9 +124,25 @@ struct Changed {
 }
 
 pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Daemon).await?;
-    let client = node.client();
+    // Outside a cluster, the repo has all that is known about its jobs.
+    let has_repo = context.repo().is_ok_and(|repo| repo.is_dir());
+    let need = if has_repo && is_standalone(context) {
+        Need::Handlers
+    } else {
+        Need::Daemon
+    };
 
+    let node = reach::node(context, need).await?;
+    let outcome = Box::pin(control(command, node.client(), context)).await;
+    node.close().await;
+    outcome
+}
+
+async fn control(
+    command: ControlCommand,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     match command {
         ControlCommand::List { state } => list(client, context, &state.unwrap_or_default()).await,
         ControlCommand::Status { id } => show(
@@ -147,6 +165,7 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
             let reason = printable(job.error.as_deref().unwrap_or("the job was cancelled"));
             match job.state {
                 JobState::Completed => Ok(()),
+                _ if job.foreground => Err(Failure::new(reason)),
                 _ => Err(Failure::new(format!(
                     "{reason}; run `ipfs-kit job retry {id}` to resume it"
                 ))),
@@ -158,7 +177,7 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
                 stage, first, text, ..
             }) = logs.next().await?
             {
-                for line in text.lines() {
+                for line in plain_text(&text).lines() {
                     let line = format!("{stage} {first}: {}", line.replace('\t', " "));
                     output::write((printable(&line) + "\n").as_bytes())?;
                 }
@@ -187,10 +206,7 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
     };
     let mut outcome = Ok(());
     for id in ids {
-        outcome = client
-            .call_kubo("/api/v1/jobs/rm", &[("id", &id)])
-            .await
-            .map(drop);
+        outcome = remove_one(client, context, &id).await;
         if outcome.is_err() {
             break;
         }
@@ -208,11 +224,24 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
     Ok(outcome?)
 }
 
+async fn remove_one(client: &Client, context: &Context, id: &str) -> Result<(), ClientError> {
+    let reply = client.call_kubo("/api/v1/jobs/rm", &[("id", id)]).await?;
+    if reply.json::<RemovedJob>().await?.foreground {
+        context.note(&format!(
+            "note: job {id} ran in the foreground, so only its record is removed; `ipfs-kit pin ls` \
+             shows the pin on its result, if it has one"
+        ));
+    }
+    Ok(())
+}
+
 fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
     if let Some(cid) = &mut job.cid {
         context.rebase(cid)?;
     }
-    context.show(&*job, || report::status(job))
+    context.show(&*job, || report::status(job))?;
+    failure::explain(context, Some(&job.id), &job.failed);
+    Ok(())
 }
 
 async fn change(
@@ -229,9 +258,8 @@ async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Fai
     let mut output = ListOutput { jobs: Vec::new() };
     let mut next = Some(String::new());
     while let Some(after) = next {
-        let page: JobList = client
-            .get_json("/api/v1/jobs", &[("state", state), ("after", &after)])
-            .await?;
+        let query = [("state", state), ("after", &after), ("foreground", "true")];
+        let page: JobList = client.get_json("/api/v1/jobs", &query).await?;
         output.jobs.extend(page.jobs);
         next = page.next;
     }

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::program::ProgramArgs;
 use crate::{
     cli::{
         Failure,
@@ -18,7 +19,7 @@ use crate::{
         Client,
         client::{AddOptions, incremental::Incremental},
     },
-    jobs::Job,
+    jobs::{Job, shell_option},
     names::ContentPath,
     registry::is_reference,
 };
@@ -131,21 +132,49 @@ pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Fai
     Ok(local)
 }
 
-/// Adds the local inputs, and replaces their paths in `job` by CIDs. They are not pinned, because a
-/// pin would outlast the job.
+/// The program of each stage that has settings of its own, or else that of the job.
+fn programs(job: &Job) -> Vec<Option<&String>> {
+    if job.stages.is_empty() {
+        return vec![job.program.as_ref()];
+    }
+    Vec::from_iter(job.stages.iter().map(|stage| stage.program.as_ref()))
+}
+
+/// For each stage with a local program, the options of `job run` that send it. `first` belongs to
+/// the job's first program.
+pub fn program_options(job: &Job, first: &ProgramArgs) -> Vec<Option<String>> {
+    let mut further = first.to_words();
+    let options = |program: Option<&String>| {
+        let path = program?;
+        let mut words = std::mem::take(&mut further);
+        words.insert(0, shell_option("program", path));
+        is_local(path).then(|| words.join(" "))
+    };
+    programs(job).into_iter().map(options).collect()
+}
+
+/// Adds the local inputs, replaces their paths in `job` by CIDs, and returns each CID with its
+/// path. They are not pinned, because a pin would outlast the job.
 pub async fn add(
     client: &Client,
     job: &mut Job,
     mut scans: HashMap<String, Scan>,
     with_hidden: bool,
     incremental: &Incremental,
-) -> Result<(), Failure> {
+) -> Result<Vec<(String, String)>, Failure> {
     let options = AddOptions {
         walk: walk_options(with_hidden),
         pin: false,
         ..AddOptions::default()
     };
     let client = client.clone().for_push();
+
+    let stages = job.stages.iter_mut().map(|stage| &mut stage.program);
+    for program in stages.chain([&mut job.program]).flatten() {
+        if is_local(program) {
+            *program = add_script(&client, Path::new(program), &options, incremental).await?;
+        }
+    }
 
     let mut added = HashMap::new();
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
@@ -164,5 +193,26 @@ pub async fn add(
         }
         *input = added[input.as_str()].clone();
     }
-    Ok(())
+    Ok(Vec::from_iter(
+        added.into_iter().map(|(path, cid)| (cid, path)),
+    ))
+}
+
+/// Adds a script in a folder, and returns its path there, from which the job takes its name.
+async fn add_script(
+    client: &Client,
+    script: &Path,
+    options: &AddOptions,
+    incremental: &Incremental,
+) -> Result<String, Failure> {
+    let options = AddOptions {
+        wrap: true,
+        ..options.clone()
+    };
+    let paths = [script.to_owned()];
+    let adding = client.add_incremental(&paths, &options, incremental, None, |_| {});
+    let folder = adding.await?.added.cid;
+
+    let name = script.file_name().unwrap_or_default().to_string_lossy();
+    Ok(format!("{folder}/{name}"))
 }

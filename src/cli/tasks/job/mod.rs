@@ -1,6 +1,7 @@
-//! `job`: runs programs over the entries of a folder, and follows detached jobs.
+//! `job`: runs programs over the entries of a folder, and follows jobs.
 
 mod control;
+mod failure;
 mod files;
 mod output;
 mod program;

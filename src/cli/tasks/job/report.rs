@@ -170,7 +170,7 @@ pub fn status(job: &JobStatus) -> String {
             .map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))),
     );
     lines.extend(job.notes.iter().map(|note| ("note", note.clone())));
-    if job.state.has_ended() {
+    if job.state.has_ended() && !job.foreground {
         lines.push(("kept", retention(job)));
     }
 
@@ -197,8 +197,9 @@ pub fn status(job: &JobStatus) -> String {
 pub fn row(job: &JobStatus) -> String {
     let state = job.state.name();
     let tasks = format!("{}/{}", job.ended, job.tasks);
+    let remark = if job.foreground { " (foreground)" } else { "" };
     format!(
-        "{} {state:<9} {} {tasks:>11} {}",
+        "{} {state:<9} {} {tasks:>11} {}{remark}",
         job.id,
         time::utc(job.created_ms),
         printable(&job.name)

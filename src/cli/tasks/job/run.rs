@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::{
+    failure::{self, LocalPaths},
     files,
     output::OutputArgs,
     program::{Packer, ProgramArgs},
@@ -79,7 +80,8 @@ pub struct RunArgs {
     /// node
     #[arg(long, conflicts_with_all = ["output", "delete"])]
     detach: bool,
-    /// Name of the job in `job list` and `pin ls`; also the message of a pushed version
+    /// Name of the job in `job list` and `pin ls` [default: its script's]; also the message of a
+    /// pushed version
     #[arg(long)]
     name: Option<String>,
     /// Reuse earlier results with the same handler, parameters and input [default: if the handler
@@ -99,6 +101,9 @@ pub struct RunArgs {
     /// repeated
     #[arg(long, value_name = "PATTERN")]
     glob: Vec<String>,
+    /// Only run the first stage's task with this entry: a path in the input, or a line of a list
+    #[arg(long, value_name = "ENTRY", conflicts_with = "detach")]
+    only: Option<String>,
     /// Run the first stage's program once for each file, with its standard output as the result
     #[arg(long)]
     each: bool,
@@ -174,6 +179,7 @@ impl RunArgs {
         if !self.glob.is_empty() {
             job.glob = self.glob;
         }
+        job.only = self.only.or(job.only);
         job.each |= self.each;
         job.reuse = self.reuse.or(job.reuse);
         job.retries = self.retries.unwrap_or(job.retries);
@@ -192,13 +198,16 @@ impl RunArgs {
     }
 }
 
+/// Whether the repo is not a cluster member's.
+pub(super) fn is_standalone(context: &Context) -> bool {
+    let repo = context.repo();
+    repo.is_ok_and(|repo| matches!(Cluster::role_on_disk(&repo), Ok(None)))
+}
+
 /// The kind of node that a job needs. A cluster member's jobs are meant for its cluster, so they do
 /// not run locally just because its daemon is down.
 fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
-    let is_standalone = context
-        .repo()
-        .is_ok_and(|repo| matches!(Cluster::role_on_disk(&repo), Ok(None)));
-    if !detach && (is_standalone || job.parallel == Some(0)) {
+    if !detach && (is_standalone(context) || job.parallel == Some(0)) {
         Need::Handlers
     } else {
         Need::Daemon
@@ -224,6 +233,11 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
             .flatten()
             .flat_map(std::fs::canonicalize),
     );
+    if job.only.is_some() && folder.delete {
+        return Err(Failure::new(
+            "`--delete` cannot be used with a job that has `only`: it would remove the other results",
+        ));
+    }
     folder.check(&local.over, &local.all)?;
     for note in &local.notes {
         context.note(&format!("note: {note}"));
@@ -243,6 +257,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     let line = Line::new(context, "reading the input".to_owned());
 
+    let programs = files::program_options(&job, &program_options);
     let running = async {
         Packer {
             client: &client,
@@ -251,7 +266,11 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         }
         .pack_job(&mut job, &program_options)
         .await?;
-        files::add(&client, &mut job, local.scans, hidden, &incremental).await?;
+        let paths = LocalPaths {
+            inputs: files::add(&client, &mut job, local.scans, hidden, &incremental).await?,
+            programs,
+            has_hidden: hidden,
+        };
 
         if detach {
             line.set("copying the input to the cluster".into());
@@ -263,6 +282,10 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         }
 
         let mut outcome = foreground(&client, &job, context, &line).await?;
+        for task in &mut outcome.failed {
+            paths.apply(task, &outcome.stages);
+        }
+
         outcome.notes.extend(
             folder
                 .write(&client, &outcome.cid, &local.all, outcome.failed.is_empty())
@@ -288,11 +311,17 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     drop(line);
     node.close().await;
 
-    let output = output?;
+    // Equal runs of a foreground job print equal output, so that has no ID.
+    let mut output = output?;
+    let id = output
+        .outcome
+        .as_mut()
+        .and_then(|outcome| outcome.id.take());
     let Some(outcome) = &output.outcome else {
         return context.show(&output, || output.id.clone().unwrap_or_default());
     };
     context.show(&output, || report::outcome(outcome))?;
+    failure::explain(context, id.as_deref(), &outcome.failed);
     match outcome.failed.len() {
         0 => Ok(()),
         count => Err(Failure::new(format!(

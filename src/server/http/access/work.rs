@@ -61,6 +61,9 @@ impl Caller {
         if job.clone().inputs().iter().any(|input| is_reference(input)) {
             self.require(Scope::Read, "a job over a dataset or a model")?;
         }
+        if job.only.is_some() {
+            self.require(Scope::Read, "a job that selects an entry by its name")?;
+        }
 
         for kind in job.kinds()? {
             self.check_start(&Work::of_stage(&kind))?;

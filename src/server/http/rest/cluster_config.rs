@@ -9,6 +9,7 @@ use crate::{
     cluster::settings::{
         ClusterSetting, ClusterSettings,
         document::{Change, Proposal, VoteResult},
+        own_unit,
     },
     http::HttpError,
     node::Node,
@@ -78,6 +79,9 @@ pub struct SettingReply {
     pub guarded: bool,
     /// The setting's description
     pub about: String,
+    /// Unit of the value: `seconds`, `ms`, `bytes`, `bytes_per_second`, `flag` or `number`
+    #[serde(default)]
+    pub unit: String,
 }
 
 /// A value that masters vote on.
@@ -141,7 +145,9 @@ impl From<ClusterSetting> for SettingReply {
             guarded,
             about,
         } = setting;
+        let unit = own_unit(name).or_else(|| super::settings::unit_of(name));
         SettingReply {
+            unit: unit.unwrap_or("number").into(),
             key: name.into(),
             value,
             revision,

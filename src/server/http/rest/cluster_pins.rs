@@ -201,7 +201,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .flag(
             "details",
-            "Reply with `pins` too; the next five parameters imply it",
+            "Reply with `pins` too; the next seven parameters imply it",
         )
         .text(
             "name",
@@ -213,6 +213,11 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .text("owner", "Only pins of this owner; it may end with `*`")
         .duration("expires_within", "Only pins that expire within this time")
+        .text(
+            "member",
+            "Only pins whose root is assigned to the member with this peer ID",
+        )
+        .flag("without_jobs", "Leave out the pins of jobs")
         .number("limit", "Page size, up to 2,000")
         .text("after", "`next` of the previous page")
         .choice(

@@ -123,6 +123,7 @@ pub(super) fn rows() -> Vec<Route> {
             list,
         )
         .or(Tasks)
+        .flag("foreground", "Also list this node's foreground jobs")
         .choice("state", JobState::OF_JOBS, "Only those in this state")
         .text("after", "`next` of the previous page")
         .number("limit", "Page size, up to 100"),
@@ -239,6 +240,7 @@ fn hide_entries(caller: &Caller, failed: &mut [FailedTask]) {
     if !caller.has(Read) {
         for task in failed {
             task.entries.fill(HIDDEN_ENTRY.into());
+            task.remove_explanation();
         }
     }
 }
@@ -256,10 +258,11 @@ async fn submit(
 ) -> Reply<JobStatus> {
     caller.check_job(&job)?;
 
+    // A script is uploaded in a folder, which gives it a name.
     let roots: Vec<_> = job
         .inputs()
         .into_iter()
-        .filter_map(|input| cid::parse(input).ok())
+        .filter_map(|input| cid::parse(input.split('/').next()?).ok())
         .collect();
     let mut uploads = Vec::new();
     for root in roots {
@@ -287,13 +290,25 @@ async fn pack(State(node): State<Node>, Json(parts): Json<BundleParts>) -> Reply
 
 async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobList> {
     let limit = params.number("limit")?;
-    let request = Request::List {
-        state: state(&params)?,
-        after: text(&params, "after"),
-        limit,
-    };
+    let state = state(&params)?;
+    let after = text(&params, "after");
 
-    let mut list: JobList = call(&node, request).await?;
+    let mut list: JobList = if params.flag("foreground")? == Some(true) {
+        let listing = node
+            .job_service()?
+            .list_with_foreground(state, after, limit);
+        listing.boxed().await?
+    } else {
+        call(
+            &node,
+            Request::List {
+                state,
+                after,
+                limit,
+            },
+        )
+        .await?
+    };
     for job in &mut list.jobs {
         hide_entries(&caller, &mut job.failed);
     }

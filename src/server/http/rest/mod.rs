@@ -19,6 +19,7 @@ pub mod jobs;
 pub mod leechers;
 mod local_pins;
 pub mod member_names;
+mod member_tasks;
 pub mod members;
 pub mod metadata;
 pub mod ok_to_stop;

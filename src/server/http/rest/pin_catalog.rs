@@ -18,7 +18,7 @@ use super::{
     invalid_cursor,
 };
 use crate::{
-    base::{Cid, Kind, cid, time},
+    base::{Cid, Kind, cid, id_text, time},
     cluster::{
         Cluster, ClusterError,
         catalog::{
@@ -520,7 +520,11 @@ pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<Clus
         expires_before_ms: within.map(|span| cluster.time_in(span)),
     };
 
-    let is_filtered = filter != Filter::default();
+    let member = params.text("member").map(id_text::decode).transpose();
+    let member = member.map_err(|_| HttpError::invalid("invalid `member`: expected a peer ID"))?;
+    let without_jobs = params.flag("without_jobs")? == Some(true);
+
+    let is_filtered = filter != Filter::default() || member.is_some() || without_jobs;
     if is_filtered || limit.is_some() || params.flag("details")? == Some(true) {
         let after = params
             .text("after")
@@ -532,6 +536,8 @@ pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<Clus
             state: cluster_pins::state(&params)?,
             after,
             limit,
+            member,
+            without_jobs,
         };
 
         match cluster.list_pins(query).await {

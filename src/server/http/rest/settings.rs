@@ -52,6 +52,11 @@ struct DaemonSetting {
     unit: Option<&'static str>,
 }
 
+/// The unit of a member's setting in `cluster/config`.
+pub(super) fn unit_of(name: &str) -> Option<&'static str> {
+    unit(KEYS.iter().find(|key| key.name == name)?)
+}
+
 fn unit(key: &Key) -> Option<&'static str> {
     if !cluster_keys().iter().any(|shared| shared.name == key.name) {
         return None;

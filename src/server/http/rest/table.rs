@@ -402,6 +402,11 @@ fn tasks() -> Vec<Route> {
                  `assigned`",
             )
             .text("after", "`next` of the previous page")
+            .text(
+                "worker",
+                "A member's peer ID: lists up to 100 of its tasks in one page, unfinished ones \
+                 first, then the newest. They are found among the latest 2,000 of each state",
+            )
             .note(
                 "A page has tasks of one state, in the order of acceptance. The last is empty \
                  and has no `next`.",

@@ -417,6 +417,10 @@ pub(crate) async fn page(
     State(node): State<Node>,
     params: Params,
 ) -> Result<axum::Json<TaskPage>, HttpError> {
+    if let Some(worker) = params.text("worker") {
+        return of_worker(&node, worker, &params).await;
+    }
+
     let mut states = states_to_list(params.text("state"))?;
     let mut after = None;
 
@@ -446,6 +450,26 @@ pub(crate) async fn page(
 
     Ok(axum::Json(TaskPage {
         tasks: Vec::new(),
+        next: None,
+    }))
+}
+
+async fn of_worker(
+    node: &Node,
+    worker: &str,
+    params: &Params,
+) -> Result<axum::Json<TaskPage>, HttpError> {
+    if params.text("state").or(params.text("after")).is_some() {
+        return Err(HttpError::invalid(
+            "`worker` cannot be used with `state` or `after`",
+        ));
+    }
+    let worker = crate::base::id_text::decode(worker)
+        .map_err(|_| HttpError::invalid("invalid `worker`: expected a peer ID"))?;
+
+    let tasks = Box::pin(super::member_tasks::of(&node.online()?.cluster, worker)).await?;
+    Ok(axum::Json(TaskPage {
+        tasks: tasks.into_iter().map(TaskReport::from).collect(),
         next: None,
     }))
 }

@@ -3,7 +3,7 @@
 //! They are the same on every node, so they are not in the route table and need no token. The page
 //! gets all its data from the API, with the token that its user enters.
 
-use std::{io::Write, sync::LazyLock};
+use std::{io::Write, sync::OnceLock};
 
 use axum::{
     Router,
@@ -19,37 +19,22 @@ use sha2::{Digest, Sha256};
 use super::rest::session::gateway_url;
 use crate::node::Node;
 
-/// A file that is embedded in the program.
-struct EmbeddedFile {
-    path: &'static str,
-    media_type: &'static str,
-    content: &'static [u8],
+/// The names and contents of the files that are embedded in the program.
+const FILES: &[(&str, &[u8])] = include!("assets/list.in");
+const PAGE: &str = "index.html";
+
+/// Each file is prepared when it is first requested.
+static ASSETS: [OnceLock<Asset>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+
+fn media_type(name: &str) -> &'static str {
+    match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    }
 }
-
-const FILES: [EmbeddedFile; 4] = [
-    EmbeddedFile {
-        path: "/ui/",
-        media_type: "text/html; charset=utf-8",
-        content: include_bytes!("assets/index.html"),
-    },
-    EmbeddedFile {
-        path: "/ui/app.js",
-        media_type: "text/javascript; charset=utf-8",
-        content: include_bytes!("assets/app.js"),
-    },
-    EmbeddedFile {
-        path: "/ui/app.css",
-        media_type: "text/css; charset=utf-8",
-        content: include_bytes!("assets/app.css"),
-    },
-    EmbeddedFile {
-        path: "/ui/icon.svg",
-        media_type: "image/svg+xml",
-        content: include_bytes!("assets/icon.svg"),
-    },
-];
-
-static ASSETS: LazyLock<[Asset; FILES.len()]> = LazyLock::new(|| FILES.map(Asset::new));
 
 /// An embedded file, prepared for serving.
 struct Asset {
@@ -60,8 +45,7 @@ struct Asset {
 }
 
 impl Asset {
-    fn new(file: EmbeddedFile) -> Asset {
-        let plain = file.content;
+    fn new(name: &str, plain: &'static [u8]) -> Asset {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let gzipped = encoder
             .write_all(plain)
@@ -69,7 +53,7 @@ impl Asset {
             .expect("a Vec takes every write");
 
         Asset {
-            media_type: file.media_type,
+            media_type: media_type(name),
             plain,
             gzipped,
             etag: format!("W/\"{}\"", HEXLOWER.encode(&Sha256::digest(plain)[..12])),
@@ -117,11 +101,13 @@ pub(super) fn router() -> Router<Node> {
     let mut router = Router::new()
         .route("/", get(redirect))
         .route("/ui", get(redirect));
-    for (index, EmbeddedFile { path, .. }) in FILES.into_iter().enumerate() {
+    for (&(name, content), asset) in FILES.iter().zip(&ASSETS) {
         let file = move |State(node): State<Node>, request: HeaderMap| async move {
-            ASSETS[index].respond(&node, &request)
+            let asset = asset.get_or_init(|| Asset::new(name, content));
+            asset.respond(&node, &request)
         };
-        router = router.route(path, get(file));
+        let name = if name == PAGE { "" } else { name };
+        router = router.route(&format!("/ui/{name}"), get(file));
     }
     router
 }

@@ -13,13 +13,16 @@ use crate::{
     base::{Cid, HasKind, Kind, alongside},
     cluster::ClusterError,
     content::ContentError,
-    jobs::{Error, JobStage, JobState, Jobs},
+    jobs::{Error, JobStage, JobState, Jobs, new_job_id},
 };
 
 /// The progress of a job's current stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct JobProgress {
+    /// The ID under which a foreground job is listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// The number of the stage, from 1.
     pub stage: usize,
     /// CID of the stage's input; after the first stage, the results of the previous one.
@@ -51,6 +54,7 @@ impl JobProgress {
             ..
         } = stages[number].clone();
         Some(JobProgress {
+            id: None,
             stage: number + 1,
             over: over?,
             tasks,
@@ -138,17 +142,23 @@ impl Node {
         job: &Job,
         progress: &watch::Sender<JobProgress>,
     ) -> Result<JobOutput, JobError> {
-        let (stages, mut changes) = watch::channel(Vec::new());
-        let reporting = async {
-            while changes.changed().await.is_ok() {
-                if let Some(now) = JobProgress::of(&changes.borrow()) {
-                    progress.send_replace(now);
-                }
+        let id = new_job_id();
+        let report = |stages: &[JobStage]| {
+            if let Some(mut now) = JobProgress::of(stages) {
+                now.id = Some(id.clone());
+                progress.send_replace(now);
             }
         };
 
-        let ended = alongside(jobs.run(job.clone(), &stages), Some(reporting)).await;
-        progress.send_replace(JobProgress::of(&stages.borrow()).unwrap_or_default());
+        let (stages, mut changes) = watch::channel(Vec::new());
+        let reporting = async {
+            while changes.changed().await.is_ok() {
+                report(&changes.borrow());
+            }
+        };
+
+        let ended = alongside(jobs.run(&id, job.clone(), &stages), Some(reporting)).await;
+        report(&stages.borrow());
         ended.map_err(public_error)
     }
 

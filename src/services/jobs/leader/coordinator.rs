@@ -21,7 +21,6 @@ use crate::{
         quota::Quota,
         remote::{COPY_INTERVAL, Remote},
         run::{Detached, Run},
-        status::shortened,
     },
 };
 
@@ -30,12 +29,6 @@ use crate::{
 /// work since the last checkpoint.
 const MIN_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1_800);
-/// The maximum number of failed tasks in a job's status.
-const MAX_FAILED: usize = 20;
-/// The maximum number of entry names listed for a failed task.
-const MAX_NAMES: usize = 10;
-/// The maximum length of a name or an error in a job's status.
-const MAX_TEXT_BYTES: usize = 500;
 
 /// One round of a job. A round begins with the submission or with a retry.
 struct Coordinator<'a> {
@@ -135,6 +128,8 @@ impl Coordinator<'_> {
             self.replicate_inputs(&inputs, author).boxed().await?;
         }
 
+        let stages = entry.record.borrow().status.stages.clone();
+        job.scripts = stages.into_iter().map(|stage| stage.script).collect();
         let mut plans = job.plan().await?;
         for (plan, reuse) in plans.iter_mut().zip(reuse) {
             plan.reuse = reuse;
@@ -154,6 +149,7 @@ impl Coordinator<'_> {
             author,
             progress: &entry.progress,
             holds,
+            tasks: journal,
             detached,
         };
 
@@ -331,6 +327,9 @@ impl Coordinator<'_> {
         } = self;
         self.leader.cancel_tasks(entry).await?;
         self.journal.lock().cancel_rest(log.now_ms());
+        if let Some(Ok(output)) = &outcome {
+            self.journal.lock().explained = output.explained();
+        }
 
         let has_input = entry.record.borrow().has_input;
         let is_unsaved = has_input && !self.save().await;
@@ -343,55 +342,20 @@ impl Coordinator<'_> {
             let is_current = record.is_in_round(self.round_ms);
             let stages = entry.progress.borrow().clone();
             let status = &mut record.status;
-            status.cid = stages.iter().rev().find_map(|stage| stage.cid.clone());
-
-            status.error = match &outcome {
-                Ok(JobOutput {
-                    failed,
-                    tasks,
-                    notes,
-                    pushed,
-                    ..
-                }) => {
-                    status.pushed.clone_from(pushed);
-                    status.notes.clone_from(notes);
-                    status.failed = failed.iter().take(MAX_FAILED).map(truncated).collect();
-                    (!failed.is_empty())
-                        .then(|| format!("{} of {tasks} tasks did not complete", failed.len()))
-                }
-                Err(error) => Some(shortened(&error.to_string(), MAX_TEXT_BYTES)),
-            };
+            status.set_outcome(&outcome, stages, log.now_ms());
+            status.expires_ms = expires_ms;
+            status
+                .failed
+                .iter_mut()
+                .for_each(FailedTask::remove_explanation);
 
             if is_unsaved && status.error.is_some() {
                 status
                     .notes
                     .push("the latest results could not be copied, and are not kept".into());
             }
-
-            let state = if status.error.is_some() {
-                JobState::Failed
-            } else {
-                JobState::Completed
-            };
-            status.expires_ms = expires_ms;
-            status.end(state, stages, log.now_ms());
             is_current
         };
         self.leader.update(entry, &end).await.map(drop)
-    }
-}
-
-/// Shortens a failed task's texts to fit into the job's row.
-fn truncated(task: &FailedTask) -> FailedTask {
-    let entries = task
-        .entries
-        .iter()
-        .take(MAX_NAMES)
-        .map(|name| shortened(name, MAX_TEXT_BYTES))
-        .collect();
-    FailedTask {
-        id: task.id.clone(),
-        error: shortened(&task.error, MAX_TEXT_BYTES),
-        entries,
     }
 }

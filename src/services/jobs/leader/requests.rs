@@ -21,8 +21,14 @@ use crate::{
         state::{HOLDS_LEVEL, rows::Table},
     },
     jobs::{
-        Error, Job, JobList, JobStage, JobState, JobStatus, Request, calls::Response, digest,
-        from_json, journal::Journal, quota::Account, reuse, to_json,
+        Error, FailedTask, Job, JobList, JobStage, JobState, JobStatus, Request,
+        calls::Response,
+        digest, from_json, job_id,
+        journal::Journal,
+        quota::Account,
+        reuse, scripts,
+        status::{PAGE_JOBS, PAGE_TASKS},
+        to_json,
     },
 };
 
@@ -38,10 +44,10 @@ const MAX_JOBS: usize = 20_000;
 const MAX_JOBS_PER_ACCOUNT: usize = 2_000;
 /// The part of a row that is reserved for a job's [`Terms`], in bytes.
 const MAX_TERMS_BYTES: usize = 768;
-// The maximum page sizes.
-const PAGE_JOBS: usize = 100;
-const PAGE_TASKS: usize = 1_000;
+/// The maximum number of logs in one response.
 const PAGE_LOGS: usize = 4;
+/// How long a status waits for the checkpoint that explains the job's failure.
+const EXPLANATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Leader {
     pub(super) async fn answer(
@@ -69,13 +75,20 @@ impl Leader {
 
         Ok(match request {
             Request::Submit {
-                key, job, token, ..
+                key,
+                mut job,
+                token,
+                scripts,
+                ..
             } => {
+                let checked = |script: Option<String>| scripts::name_in(&script?);
+                job.scripts = scripts.into_iter().map(checked).collect();
                 let entry = self.submit(from, token, &key, *job).boxed().await?;
                 json!(status_when(&entry, wait, |state| state != JobState::Pending).await)
             }
             Request::Status { id, .. } => {
-                json!(status_when(&*self.entry(&id)?, wait, JobState::has_ended).await)
+                let status = status_when(&*self.entry(&id)?, wait, JobState::has_ended).await;
+                json!(self.explained(status).boxed().await)
             }
             Request::List {
                 state,
@@ -104,7 +117,8 @@ impl Leader {
                     after.unwrap_or(0),
                     PAGE_LOGS,
                 );
-                let logs = self.jobs.log_tails(page.tasks).boxed().await;
+                let status = self.entry(&id)?.status();
+                let logs = self.jobs.log_tails(&status, page.tasks).boxed().await;
                 json!({"logs": logs, "next": page.next})
             }
             Request::Cancel { id } => json!(self.cancel(&*self.own_entry(from, &id)?).await?),
@@ -153,7 +167,7 @@ impl Leader {
                     .borrow()
                     .is_removed_or_expired(self.log.confirmed_ms())
             })
-            .ok_or_else(|| unknown(id))
+            .ok_or_else(|| Error::unknown_job(id))
     }
 
     /// A job's live journal, or else the one in its checkpoint.
@@ -166,6 +180,27 @@ impl Leader {
                 self.read_journal(&entry, timeout).boxed().await?,
             ))),
         }
+    }
+
+    /// Adds the explanations of failed tasks from the journal, if that can be read in time.
+    async fn explained(&self, mut status: JobStatus) -> JobStatus {
+        if status.failed.is_empty() {
+            return status;
+        }
+        let reading = self.journal(&status.id, EXPLANATION_TIMEOUT);
+        let Ok(Ok(journal)) = tokio::time::timeout(EXPLANATION_TIMEOUT, reading).await else {
+            return status;
+        };
+
+        for explained in &journal.lock().explained {
+            let is_same = |task: &&mut FailedTask| {
+                task.id == explained.id && task.entries == explained.entries
+            };
+            if let Some(task) = status.failed.iter_mut().find(is_same) {
+                task.clone_from(explained);
+            }
+        }
+        status
     }
 
     /// Looks up a job, and checks that the caller may change it.
@@ -208,6 +243,11 @@ impl Leader {
                     .into(),
             ));
         }
+        if job.only.is_some() {
+            return Err(Error::Invalid(
+                "`--only` cannot be used with a detached job".into(),
+            ));
+        }
         if to_json(job).len() > MAX_ROW_BYTES || job.plan().await?.len() > MAX_STAGES {
             return Err(too_large());
         }
@@ -229,9 +269,7 @@ impl Leader {
         mut job: Job,
     ) -> Result<Arc<Entry>, Error> {
         let author = from.peer;
-        let id = data_encoding::BASE32_NOPAD
-            .encode(&digest(&(author, key))[..10])
-            .to_ascii_lowercase();
+        let id = job_id(&digest(&(author, key)));
 
         let existing = self.entries.lock().get(&id).cloned();
         if let Some(existing) = existing {
@@ -253,7 +291,7 @@ impl Leader {
 
         let status = JobStatus {
             id: id.clone(),
-            name: job.name.clone().unwrap_or_else(|| plans[0].name.clone()),
+            name: job.shown_name(&plans[0]),
             author: author.to_string(),
             over: job.over.clone(),
             push: job.push.clone(),
@@ -374,12 +412,11 @@ impl Leader {
         });
         entries.order_by_key(order);
 
-        let mut jobs: Vec<_> = entries
+        let jobs: Vec<_> = entries
             .iter()
             .take(limit)
-            .map(|entry| entry.status())
+            .map(|entry| entry.status().summary())
             .collect();
-        jobs.iter_mut().for_each(|job| job.failed.truncate(1));
         Ok(JobList {
             next: jobs
                 .last()
@@ -433,7 +470,7 @@ impl Leader {
             .borrow()
             .is_removed_or_expired(self.log.confirmed_ms())
         {
-            return Err(unknown(&id));
+            return Err(Error::unknown_job(&id));
         }
         if state == JobState::Completed {
             return Err(Error::refused(
@@ -498,7 +535,7 @@ impl Leader {
             };
 
             if holds.is_empty() || from.role != Role::Master || token.is_some() {
-                return Err(unknown(id));
+                return Err(Error::unknown_job(id));
             }
             return Ok(self.log.release(holds).await?);
         };
@@ -555,14 +592,6 @@ fn too_large() -> Error {
          JSON; pass large parameters as a file with `--with`",
         MAX_ROW_BYTES / 1024
     ))
-}
-
-fn unknown(id: &str) -> Error {
-    let message = format!(
-        "there is no job `{}`; run `ipfs-kit job list` to see the jobs",
-        id.escape_debug()
-    );
-    Error::refused(Kind::NotFound, message)
 }
 
 fn not_ended(id: &str, state: JobState) -> Error {

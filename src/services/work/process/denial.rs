@@ -16,11 +16,13 @@ const CALLS: [&str; 6] = [
     "failed to connect",
     "eai_again",
 ];
+const PROCESSES: [&str; 2] = ["psutil.accessdenied", "denied: '/proc/"];
 const MOVES: [&str; 1] = ["cross-device link"];
 
 /// The kind of operation that the sandbox denied.
 enum Denial {
     Path,
+    Process,
     SystemCall,
     Move,
 }
@@ -30,7 +32,9 @@ impl Denial {
     fn parse(output: &str) -> Option<Self> {
         output.to_lowercase().lines().rev().find_map(|line| {
             let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| line.contains(phrase));
-            if has_any(&PATHS) {
+            if has_any(&PROCESSES) {
+                Some(Denial::Process)
+            } else if has_any(&PATHS) {
                 Some(Denial::Path)
             } else if has_any(&CALLS) {
                 Some(Denial::SystemCall)
@@ -64,6 +68,11 @@ pub fn advice(printed: &str, is_sent: bool) -> Option<String> {
         Denial::Path => format!(
             "the sandbox ignores `chmod +x`, and denies paths outside the task's folder; grant \
              them with {grants}"
+        ),
+        Denial::Process => format!(
+            "the sandbox hides processes in /proc, which psutil reads; use `getrusage` for the \
+             program's own memory and time, or {}",
+            opt_out(is_sent)
         ),
         Denial::SystemCall => format!(
             "the sandbox denies the network and some system calls; send data with the task, or {}",

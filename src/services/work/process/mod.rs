@@ -59,7 +59,7 @@ use crate::{
 /// The time from SIGTERM to SIGKILL, unless the handler has its own.
 const DEFAULT_GRACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The path, in the attempt's folder, of a program that was sent with its task.
-pub(super) const SENT_PROGRAM: &str = "./program";
+pub(crate) const SENT_PROGRAM: &str = "./program";
 /// The environment variables that name the folder `tmp` of an attempt.
 const TMP_VARIABLES: [&str; 2] = ["HOME", "TMPDIR"];
 /// The maximum number of sweeps that kill the processes of a dead supervisor.

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     cluster::model::handlers::SENT_KIND,
-    work::{TaskContext, TaskResult, WorkError},
+    work::{TaskContext, TaskResult, WorkError, plain_text},
 };
 
 /// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of
@@ -65,14 +65,9 @@ impl ProcessHandler {
             _ => text,
         };
 
-        // Progress bars end their lines with a carriage return.
-        let last_line = printable(
-            tail.trim_end()
-                .rsplit(['\n', '\r'])
-                .next()
-                .unwrap_or_default()
-                .trim(),
-        );
+        let tail = plain_text(&tail);
+        let last_line = tail.trim_end().lines().next_back().unwrap_or_default();
+        let last_line = printable(last_line.trim());
         let detail = match survivor {
             Some(pid) => format!("; its process {pid} belongs to another user and keeps running"),
             None if last_line.is_empty() => String::new(),

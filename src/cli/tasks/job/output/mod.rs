@@ -30,7 +30,7 @@ pub struct OutputArgs {
     output: Option<PathBuf>,
     /// If the job completes, delete the unchanged results of earlier runs from the output folder
     #[arg(long, requires = "output")]
-    delete: bool,
+    pub(super) delete: bool,
 }
 
 impl OutputArgs {

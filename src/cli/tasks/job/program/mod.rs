@@ -25,7 +25,7 @@ use crate::{
     },
     content::WalkOptions,
     http::{Client, ClientError, client::AddOptions},
-    jobs::{BundleParts, Job, PackedBundle, WorkerPythons},
+    jobs::{BundleParts, Job, PackedBundle, WorkerPythons, shell_option},
     names::ContentPath,
 };
 
@@ -44,6 +44,21 @@ pub struct ProgramArgs {
     /// uv
     #[arg(long, value_name = "FILE")]
     pub requirements: Option<PathBuf>,
+}
+
+impl ProgramArgs {
+    /// The options as they are typed in a shell.
+    pub fn to_words(&self) -> Vec<String> {
+        let mut words = Vec::from_iter(self.entry.iter().map(|name| shell_option("entry", name)));
+        words.extend(self.args.iter().map(|arg| shell_option("arg", arg)));
+        for (key, value) in &self.env {
+            words.push(shell_option("env", &format!("{key}={value}")));
+        }
+        if let Some(file) = &self.requirements {
+            words.push(shell_option("requirements", &file.to_string_lossy()));
+        }
+        words
+    }
 }
 
 #[derive(Args, Debug)]
