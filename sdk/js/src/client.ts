@@ -34,6 +34,11 @@ export interface EventOptions extends Abortable {
   after?: number
 }
 
+export interface RunJobOptions extends Abortable {
+  /** Called twice a second. */
+  onProgress?: (progress: Schemas['JobProgress']) => void
+}
+
 /** Bytes that read as UTF-8 text where a string is expected. */
 export class Bytes extends Uint8Array {
   override toString(): string {
@@ -192,6 +197,27 @@ export class IPFSClient {
     const { signal, ...rest } = asOptions(options)
     const body = { direct: true, ...rest, tasks }
     return this.api.call('POST /api/v2/tasks/batch', { query: { transient: true }, body, signal })
+  }
+
+  /** Runs a job for as long as the call lasts, also without a cluster. It resolves if tasks fail, so check `failed`. */
+  async runJob(job: Body<'POST /api/v2/jobs'>, options: RunJobOptions = {}): Promise<Schemas['JobOutput']> {
+    const { signal, onProgress } = checked(options, ['signal', 'onProgress'])
+    let id: string | null | undefined
+    try {
+      for await (const line of this.api.lines('POST /api/v2/jobs', { body: job, signal })) {
+        if ('done' in line) return line.done
+        id = line.progress.id
+        onProgress?.(line.progress)
+      }
+      throw new IPFSError('the reply ended before the job', 'connection')
+    } catch (cause) {
+      if (!id || !hasKind(cause, 'connection')) throw cause
+
+      // `fetch` hides the trailer with an error that comes after the first line, but the job's record has it too.
+      const status = await this.api.call('GET /api/v2/jobs/status', { query: { id }, signal }).catch(() => undefined)
+      signal?.throwIfAborted()
+      throw status?.error ? new IPFSError(status.error, 'connection', undefined, { cause }) : cause
+    }
   }
 
   /** Hands a job to the cluster, where it outlives this program. */

@@ -9,7 +9,12 @@ import { inspect } from 'node:util'
 import { IPFSClient } from 'ipfs-kit-sdk'
 import { Daemon, killAll, scratch } from '../scripts/daemon.mjs'
 
-const daemon = await new Daemon('node').start()
+// Tasks of the kind `gate` wait until this file exists.
+const gate = join(scratch, 'gate')
+writeFileSync(`${gate}.sh`, `until [ -e ${gate} ]; do sleep 0.05; done; cp -r input/. output`)
+
+const settings = { TASKS_PROGRAM_AUTHORS: 'self', TASKS_HANDLERS: `gate=/bin/sh ${gate}.sh` }
+const daemon = await new Daemon('node', settings).start()
 const client = new IPFSClient({ apiUrl: daemon.url })
 after(killAll)
 
@@ -169,6 +174,29 @@ test('events continue after a restart of the node', async () => {
   const { cid } = await client.add('after the restart')
   assert.equal((await next('pin.added')).data.cid, cid)
   await events.return()
+})
+
+test('a job in the foreground is listed, and its failure has a log and a command', async () => {
+  const script = '#!/bin/sh\ngrep -v bad || { printf "\\033[31mno good\\033[0m\\n" >&2; exit 1; }\n'
+  const [{ cid: scripts }] = await client.addAll([{ path: 'scripts/check.sh', content: script }])
+  const [{ cid: over }] = await client.addAll(['bad', 'good'].map((name) => ({ path: `in/${name}`, content: name })))
+
+  const { id, cid, failed } = await client.runJob({ program: `${scripts}/check.sh`, each: true, over })
+  assert.equal(String(await client.get(`${cid}/good`)), 'good\n')
+  assert.deepEqual(failed[0].entries, ['bad'])
+  assert.match(failed[0].log, /^no good$/m)
+  assert.match(failed[0].repeat, /^ipfs-kit job run /)
+  assert.deepEqual((await client.waitJob(id)).failed, failed)
+
+  const { jobs } = await client.api.call('GET /api/v2/jobs', { query: { foreground: true } })
+  assert.deepEqual([jobs[0].id, jobs[0].name, jobs[0].foreground], [id, 'check.sh', true])
+})
+
+test('a job that fails after its first progress keeps the reason', async () => {
+  const [{ cid: over }] = await client.addAll([{ path: 'in/model', content: 'text' }])
+  const stages = [{ kind: 'gate' }, { kind: 'hash', over: 'input', after: ['gate'], with: { model: over } }]
+  const onProgress = ({ tasks }) => tasks && writeFileSync(gate, '')
+  await assert.rejects(client.runJob({ over, stages }, { onProgress }), /already has an entry named `model`/)
 })
 
 test('cluster pins, jobs and tasks', async () => {
