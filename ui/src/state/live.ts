@@ -134,7 +134,19 @@ export function useLiveSource() {
   /** A message with names for its peer IDs, except in commands: in backticks, or quotes from older members. */
   const withNames = (text: string) =>
     text.replace(/(['`])ipfs-kit .*?\1|(?<!\/)\b\w{46,}\b/g, (match, quote) => (quote ? match : nameOf(match)))
-  return { status, cluster, hasNoLeader: leader === null, members, nameOf, withNames, samples, activity, loads }
+  const labelsOf = (id: string) => named.find(({ peer }) => peer === id)?.labels ?? []
+  return {
+    status,
+    cluster,
+    hasNoLeader: leader === null,
+    members,
+    nameOf,
+    withNames,
+    labelsOf,
+    samples,
+    activity,
+    loads,
+  }
 }
 
 export const LiveContext = createContext<(ReturnType<typeof useLiveSource> & { isDisconnected: boolean }) | null>(null)

@@ -108,13 +108,19 @@ export function changeRole({ peer: member, name, role: current }: Member) {
   })
 }
 
-export function remove({ peer: member, name }: Member) {
+export function remove({ peer: member, name, state }: Member) {
+  const isLeecher = !state
   ask({
     title: `Remove ${name}?`,
     body: (
       <>
-        <p>It leaves the cluster for good. Drain it first, so that its copies move to other members.</p>
-        <Checkbox name="force" label="Even if the only copy of a pin is lost with it" />
+        <p>
+          It leaves the cluster for good. {!isLeecher && 'Drain it first, so that its copies move to other members.'}
+        </p>
+        <Checkbox
+          name="force"
+          label={isLeecher ? 'Even if it is offline' : 'Even if the only copy of a pin is lost with it'}
+        />
       </>
     ),
     verb: 'Remove',

@@ -1,31 +1,21 @@
 /** Members: their resources, and the actions on them. */
 import { ArrowLeftRight, Pause, Play, Plus, Server, Trash2 } from 'lucide-preact'
-import { bytes, count, plural, span } from '../../format'
-import { Badge, Bar, Card, Empty, Heading, IconButton, Id, Loaded, SearchBox } from '../../parts/basics'
-import { Sparkline } from '../../parts/chart'
+import { Badge, Card, Empty, Heading, IconButton, Id, Loaded, SearchBox } from '../../parts/basics'
 import { PagedTable } from '../../parts/table'
-import { type Member, type Resources, useLive } from '../../state/live'
-import { type Params, go } from '../../state/route'
+import { type Member, useLive } from '../../state/live'
+import { type Params, go, href } from '../../state/route'
 import { useSession } from '../../state/session'
 import { MemberIcon } from '../overview/topology'
-import { addMachine, changeRole, createCluster, drain, remove, undrain } from './actions'
+import { addMachine, changeRole, drain, remove, undrain } from './actions'
+import { MemberPage } from './member'
+import { NoCluster } from './no-cluster'
+import { Disk, Load, Memory } from './resources'
 
-export function NoCluster() {
-  return (
-    <Empty icon={Server} title="This node is in no cluster">
-      <p>A cluster keeps copies of your content on several machines, and runs jobs on all of them.</p>
-      {useSession().can('admin') && (
-        <button class="primary" onClick={createCluster}>
-          Create a cluster
-        </button>
-      )}
-    </Empty>
-  )
-}
-
-export function Members({ params: { q = '' } }: { params: Params }) {
+export function Members({ params: { id, q = '' } }: { params: Params }) {
   const { role, can, canManage } = useSession()
-  const { status, members, loads } = useLive()
+  const { status, members } = useLive()
+  if (id && role) return <MemberPage key={id} id={id} />
+
   const found = members.filter(({ name, peer, role, state, zone }) =>
     [name, peer, role, state, zone].join(' ').toLowerCase().includes(q.toLowerCase()),
   )
@@ -63,7 +53,7 @@ export function Members({ params: { q = '' } }: { params: Params }) {
                     <div class="named">
                       <MemberIcon member={member} />
                       <div>
-                        <b>{member.name}</b>
+                        <a href={href('members', { id: member.peer })}>{member.name}</a>
                         <small>
                           <Id id={member.peer} />
                         </small>
@@ -78,26 +68,9 @@ export function Members({ params: { q = '' } }: { params: Params }) {
                   ),
                   State: ({ state }) => state && <Badge state={state} />,
                   Tasks: ({ resources }) => resources?.tasks,
-                  Load: ({ peer, resources }) =>
-                    resources && (
-                      <>
-                        <Sparkline label="Recent load" values={loads.get(peer) ?? []} />
-                        <small>
-                          {count(resources.load)} on {plural(resources.cores, 'core')}
-                        </small>
-                      </>
-                    ),
-                  Memory: ({ resources }) =>
-                    resources && (
-                      <Usage label="Memory in use" free={resources.memory_free} total={resources.memory_total} />
-                    ),
-                  Disk: ({ resources }) =>
-                    resources && (
-                      <>
-                        <Usage label="Disk in use" free={resources.disk_free} total={resources.disk_total} />
-                        <small>{diskTrend(resources)}</small>
-                      </>
-                    ),
+                  Load: ({ resources }) => resources && <Load resources={resources} />,
+                  Memory: ({ resources }) => resources && <Memory resources={resources} />,
+                  Disk: ({ resources }) => resources && <Disk resources={resources} />,
                   Actions: canManage && ((member) => <Actions member={member} />),
                 }}
               >
@@ -111,24 +84,6 @@ export function Members({ params: { q = '' } }: { params: Params }) {
       </Card>
     </>
   )
-}
-
-function Usage({ label, free, total }: { label: string; free: number; total: number }) {
-  const share = 1 - free / total
-  return (
-    <>
-      <Bar label={label} share={share} tone={share > 0.9 ? 'bad' : 'good'} />
-      <small>
-        {bytes(total - free)} of {bytes(total)}
-      </small>
-    </>
-  )
-}
-
-function diskTrend({ disk_trend: hourly, disk_free: free }: Resources): string {
-  if (hourly === null) return ''
-  const hours = free / -hourly
-  return hourly < 0 && hours < 365 * 24 ? `full in ${span(hours * 3_600_000)} at this rate` : 'not filling up'
 }
 
 function Actions({ member }: { member: Member }) {

@@ -9,20 +9,26 @@ import { href } from '../../state/route'
 import { api } from '../../state/session'
 
 /** An event's text, tone and link. */
-function describe({ type, message, data }: Schemas['Event'], jobs: Schemas['JobStatus'][]): [string, string, string?] {
+export function describe(
+  { type, message, data }: Schemas['Event'],
+  jobs: Schemas['JobStatus'][],
+): [string, string, string?] {
   const { peer, role, state, name, cid, task, kind, job } = data
   const [subject, change = ''] = type.split('.')
+  const memberPage = peer ? href('members', { id: peer }) : undefined
   const verb = change.replace('_', ' ')
   switch (subject) {
     case 'member': {
       const what =
         { joined: `joined as a ${role}`, changed: `is ${state}`, elected: 'is the new leader' }[change] ?? verb
-      return [`${peer} ${what}`, toneOf(state ?? 'leader'), href('members')]
+      return [`${peer} ${what}`, toneOf(state ?? 'leader'), memberPage]
     }
     case 'alert': {
       // Its remedy is at the top of the page while it is open.
       const problem = message.split(/[:;] /, 1).join()
-      return change === 'opened' ? [sentence(problem), 'warn'] : [`Resolved: ${problem}`, 'good']
+      return change === 'opened'
+        ? [sentence(problem), 'warn', memberPage]
+        : [`Resolved: ${problem}`, 'good', memberPage]
     }
     case 'pin':
       return [`Pin ${name || cid} ${verb}`, 'plain', href('pins', { of: 'node' })]

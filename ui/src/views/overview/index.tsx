@@ -6,7 +6,8 @@ import { COLORS, Chart } from '../../parts/chart'
 import { type Cluster, type Sample, useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { api, useSession } from '../../state/session'
-import { NoCluster } from '../members'
+import { MemberLink } from '../members/link'
+import { NoCluster } from '../members/no-cluster'
 import { useDoctor } from '../network'
 import { Activity } from './activity'
 import { Topology } from './topology'
@@ -50,7 +51,10 @@ export function Overview() {
       <div class="figures">
         {cluster && (
           <>
-            <Figure title="Leader" value={members.find(({ isLeader }) => isLeader)?.name ?? 'None'}>
+            <Figure
+              title="Leader"
+              value={cluster.leader && !hasNoLeader ? <MemberLink peer={cluster.leader} /> : 'None'}
+            >
               term {cluster.term}
             </Figure>
             <Figure

@@ -56,7 +56,7 @@ export function Topology({ members }: { members: Member[] }) {
         {members
           .filter((member) => member.isLeader || ring.includes(member))
           .map((member) => (
-            <a key={member.peer} href={href('members', { q: member.peer })} style={position(member)}>
+            <a key={member.peer} href={href('members', { id: member.peer })} style={position(member)}>
               <MemberIcon member={member} />
               <b>{member.name}</b>
               <small>{caption(member)}</small>
