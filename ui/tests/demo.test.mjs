@@ -46,6 +46,7 @@ step('the views have the results of the steps', async () => {
   const rows = {
     files: ['docs'],
     pins: ['docs', 'from=demo', '2 of 2'],
+    'registry?kind=dataset': ['shapes'],
     jobs: ['recount-words', 'completed'],
     'search?q=tag%3Ddemo': ["The demo's input"],
     settings: ['pins.repair_delay', 'revision 1'],
@@ -54,6 +55,28 @@ step('the views have the results of the steps', async () => {
     await ui.visit(view)
     await ui.row(...texts).waitFor()
   }
+})
+
+step('a worker’s page has its tasks', async () => {
+  await ui.follow('Members')
+  await ui.follow('worker-1')
+  await ui.figure('State', 'alive')
+  await page.getByRole('region', { name: 'Tasks' }).getByText('completed').first().waitFor()
+  await ui.inspect('demo-member')
+})
+
+step('the dataset of shapes has a README, a table and a gallery', async () => {
+  const open = (name) => ui.visit(`files?path=dataset:shapes/${name}`)
+  await open('README.md')
+  await page.getByRole('heading', { name: 'Shapes', exact: true }).waitFor()
+
+  await open('shapes.csv')
+  await ui.row('pictures/circle-red-20.png', 'circle', 'red').waitFor()
+
+  await open('pictures')
+  const picture = page.locator('.gallery img').first()
+  await page.waitForFunction((image) => image.naturalWidth === 96, await picture.elementHandle())
+  await ui.inspect('demo-gallery')
 })
 
 test('the gateway link leads to the files', async () => {

@@ -1,4 +1,5 @@
-/** Jobs: the cluster's jobs and tasks, or on a lone peer the jobs of this page. */
+/** Jobs: the cluster's detached jobs and tasks, and this node's foreground jobs. */
+import type { Schemas } from 'ipfs-kit-sdk'
 import { Plus, Workflow } from 'lucide-preact'
 import { date } from '../../format'
 import { Badge, Card, Empty, Heading, Loaded, Tabs } from '../../parts/basics'
@@ -7,7 +8,6 @@ import { useQuery } from '../../state/query'
 import { type Params, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
 import { Job, titleOf } from './job'
-import { LocalJobs } from './local'
 import { Progress, timeOf } from './progress'
 import { submitJob } from './submit'
 import { Task, Tasks } from './tasks'
@@ -32,15 +32,19 @@ export function Jobs({ params: { id, task, tasks } }: { params: Params }) {
           current={tasks ? 'Tasks' : 'Jobs'}
         />
       )}
-      {!role ? <LocalJobs /> : tasks ? <Tasks state={tasks} /> : <ClusterJobs />}
+      {role && tasks ? <Tasks state={tasks} /> : <JobList />}
     </>
   )
 }
 
-function ClusterJobs() {
+const stagesOf = ({ stages }: Schemas['JobStatus']) => stages.map(({ name, script }) => script ?? name).join(' → ')
+
+function JobList() {
+  const { role } = useSession()
   const pages = usePages<string>()
   const query = useQuery(
-    (signal) => api.call('GET /api/v2/jobs', { query: { limit: PAGE_ROWS, after: pages.after }, signal }),
+    (signal) =>
+      api.call('GET /api/v2/jobs', { query: { foreground: true, limit: PAGE_ROWS, after: pages.after }, signal }),
     [pages.after],
     { on: /^job\./, everyMs: 700 },
   )
@@ -54,8 +58,9 @@ function ClusterJobs() {
             columns={{
               Job: (job) => (
                 <>
-                  <a href={href('jobs', { id: job.id })}>{titleOf(job)}</a>
-                  <small>{job.stages.map(({ name }) => name).join(' → ')}</small>
+                  <a href={href('jobs', { id: job.id })}>{titleOf(job)}</a>{' '}
+                  {job.foreground && <span class="chip">foreground</span>}
+                  {stagesOf(job) !== job.name && <small>{stagesOf(job)}</small>}
                 </>
               ),
               State: ({ state }) => <Badge state={state} />,
@@ -65,8 +70,10 @@ function ClusterJobs() {
             }}
           >
             <Empty icon={Workflow} title="No jobs yet">
-              Run one from here, or with <code>ipfs-kit job run --detach</code>. Jobs without that option appear under
-              Tasks.
+              Run one from here, or with <code>ipfs-kit job run</code>.{' '}
+              {role
+                ? 'Jobs without --detach are listed only on the node that ran them.'
+                : 'On a lone peer, a job ends with the page or command that started it.'}
             </Empty>
           </Table>
         )}

@@ -1,24 +1,30 @@
-/** One job: its stages, timeline, failures and log. */
+/** One job: why it has failed, its stages, timeline and log. */
 import type { Schemas } from 'ipfs-kit-sdk'
 import { FolderOpen, Info, RotateCw, X } from 'lucide-preact'
 import { count, date, sentence, short } from '../../format'
 import { Badge, Card, Figure, Heading, Id, Loaded, Notice } from '../../parts/basics'
 import { ask, perform } from '../../parts/dialog'
 import { Log } from '../../parts/log'
+import type { Output } from '../../parts/log-lines'
 import { PagedTable } from '../../parts/table'
 import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { contentHref, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
+import { MemberLink } from '../members/link'
+import { Failures } from './failures'
+import { endsWithThisPage } from './local'
 import { Progress, timeLeft, timeOf } from './progress'
 import { Timeline } from './timeline'
+
+const MAX_PREFIX_CHARACTERS = 40
 
 export const titleOf = ({ name, id }: Schemas['JobStatus']) => name || short(id)
 
 function cancel(job: Schemas['JobStatus']) {
   ask({
     title: `Cancel ${titleOf(job)}?`,
-    body: <p>Its running tasks are stopped. A retry continues with what is left.</p>,
+    body: <p>Its running tasks are stopped. {!job.foreground && 'A retry continues with what is left.'}</p>,
     verb: 'Cancel the job',
     isDestructive: true,
     async run() {
@@ -28,29 +34,37 @@ function cancel(job: Schemas['JobStatus']) {
   })
 }
 
+/** The end of an input's path, on one line. */
+function prefixOf(input: string): string {
+  const characters = [...input.replace(/\p{Cc}/gu, ' ')]
+  const end = characters.slice(-MAX_PREFIX_CHARACTERS).join('')
+  return characters.length > MAX_PREFIX_CHARACTERS ? `…${end}` : end
+}
+
+async function* readLog({ id, stages }: Schemas['JobStatus'], signal: AbortSignal): AsyncGenerator<Output> {
+  const query = { id, follow: true }
+  for await (const { task, stage, first, text } of api.lines('GET /api/v2/jobs/logs', { query, signal })) {
+    const prefix = stages.length > 1 ? `${stage} ${prefixOf(first)}` : prefixOf(first)
+    yield { task, prefix, text }
+  }
+}
+
 export function Job({ id }: { id: string }) {
   const { can } = useSession()
-  const { nameOf, withNames, members } = useLive()
+  const { withNames } = useLive()
   const query = useQuery((signal) => api.call('GET /api/v2/jobs/status', { query: { id }, signal }), [id], {
     on: /^job\./,
     everyMs: 700,
   })
   const job = query.data
-  async function* readLog(signal: AbortSignal) {
-    for await (const { stage, worker, text } of api.lines('GET /api/v2/jobs/logs', {
-      query: { id, follow: true },
-      signal,
-    })) {
-      yield text.trimEnd().replace(/^/gm, () => `${stage} ${nameOf(worker ?? '')} │ `) + '\n'
-    }
-  }
+  const canRetry = !job?.foreground && (job?.state === 'failed' || job?.state === 'cancelled')
   return (
     <>
       <Heading
         title={job ? titleOf(job) : 'Job'}
         about={
           <>
-            <a href={href('jobs')}>Jobs</a> / <Id id={id} />
+            <a href={href('jobs')}>Jobs</a> / <Id id={id} /> {job?.foreground && <span class="chip">foreground</span>}
           </>
         }
       >
@@ -60,7 +74,7 @@ export function Job({ id }: { id: string }) {
             Cancel
           </button>
         )}
-        {can('tasks') && (job?.state === 'failed' || job?.state === 'cancelled') && (
+        {can('tasks') && canRetry && (
           <button onClick={() => perform(api.call('POST /api/v2/jobs/retry', { query: { id } }), 'The job runs again')}>
             <RotateCw />
             Retry
@@ -77,6 +91,14 @@ export function Job({ id }: { id: string }) {
         {(job) => (
           <>
             {job.error && <Notice tone="bad">{sentence(withNames(job.error))}</Notice>}
+            {job.failed.length > 0 && <Failures job={job} />}
+            {job.foreground && !job.ended_ms && (
+              <Notice tone="busy" icon={Info}>
+                {endsWithThisPage(id)
+                  ? 'This job stops if you close or reload this tab. You can open other views meanwhile.'
+                  : 'This job stops with the command, program or page that started it.'}
+              </Notice>
+            )}
             {[job.waiting ?? [], job.notes].flat().map((note) => (
               <Notice key={note} tone="busy" icon={Info}>
                 {sentence(withNames(note))}
@@ -84,7 +106,7 @@ export function Job({ id }: { id: string }) {
             ))}
             <div class="figures">
               <Figure title="State" value={<Badge state={job.state} />}>
-                submitted by {nameOf(job.author)}
+                submitted by <MemberLink peer={job.author} />
               </Figure>
               <Figure title="Tasks ended" value={`${count(job.ended)} of ${count(job.tasks)}`}>
                 {count(job.stages.reduce((sum, { failed }) => sum + failed, 0))} failed
@@ -101,7 +123,12 @@ export function Job({ id }: { id: string }) {
                 rows={job.stages}
                 rowKey={({ name }) => name}
                 columns={{
-                  Stage: ({ name }) => <b>{name}</b>,
+                  Stage: ({ name, script }) => (
+                    <>
+                      <b>{name}</b>
+                      <small>{script}</small>
+                    </>
+                  ),
                   State: ({ state }) => <Badge state={state} />,
                   Progress: (stage) => <Progress {...stage} />,
                   Result: ({ cid, seconds_left }) =>
@@ -109,22 +136,10 @@ export function Job({ id }: { id: string }) {
                 }}
               />
             </Card>
-            {job.failed.length > 0 && (
-              <Card title="Failures">
-                <PagedTable
-                  rows={job.failed}
-                  rowKey={({ id, entries }) => id ?? entries.join()}
-                  columns={{
-                    Entries: ({ entries }) => entries.slice(0, 5).join(', ') + (entries.length > 5 ? ', …' : ''),
-                    Error: ({ error }) => withNames(error),
-                    Task: ({ id }) => id && <a href={href('jobs', { task: id })}>{short(id)}</a>,
-                  }}
-                />
-              </Card>
-            )}
-            <Timeline job={job} />
+            {/* The tasks of a foreground job have no start times. */}
+            {!job.foreground && <Timeline job={job} />}
             {can('read') ? (
-              <Log read={readLog} inputs={[job.ended_ms, members.length > 0]} />
+              <Log read={(signal) => readLog(job, signal)} inputs={[job.ended_ms]} />
             ) : (
               <p>The log needs a token with the scope read.</p>
             )}

@@ -61,8 +61,8 @@ export function submitJob(inCluster: boolean, input?: string) {
         params: parameters(values('params')),
         reuse: !!values('reuse'),
       }
-      if (!inCluster) runLocally(job)
-      go('jobs', { id: inCluster ? (await client.submitJob(job)).id : undefined })
+      const id = inCluster ? (await client.submitJob(job)).id : await runLocally(job)
+      go('jobs', { id })
       return 'The job has started'
     },
   })

@@ -9,6 +9,7 @@ import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { contentHref, go, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
+import { MemberLink } from '../members/link'
 
 const STATES = {
   open: 'Not ended',
@@ -43,7 +44,6 @@ async function readPage(state: string, { after, skip }: Cursor, signal: AbortSig
 }
 
 export function Tasks({ state }: { state: string }) {
-  const { nameOf } = useLive()
   const pages = usePages<Cursor>(state)
   const query = useQuery((signal) => readPage(state, pages.after ?? { skip: 0 }, signal), [state, pages.after], {
     on: /^task\./,
@@ -59,7 +59,7 @@ export function Tasks({ state }: { state: string }) {
               Task: ({ id }) => <a href={href('jobs', { task: id })}>{short(id)}</a>,
               Kind: ({ kind }) => kind,
               State: ({ state }) => <Badge state={state} />,
-              Worker: ({ worker }) => worker && nameOf(worker),
+              Worker: ({ worker }) => worker && <MemberLink peer={worker} />,
               Attempts: ({ attempts }) => attempts,
             }}
           >
@@ -81,7 +81,7 @@ async function* readOutput(id: string, signal: AbortSignal) {
       query: { id, wait_ms: 10_000, ...position },
       signal,
     })
-    yield text
+    yield { task: id, text }
     if (!running && (next >= printed || !text)) return
     position = { offset: next, attempt }
   }
@@ -108,7 +108,7 @@ function retry(id: string) {
 
 export function Task({ id }: { id: string }) {
   const { can } = useSession()
-  const { nameOf, withNames } = useLive()
+  const { withNames } = useLive()
   const query = useQuery((signal) => api.call('GET /api/v2/tasks/status', { query: { id }, signal }), [id])
   const task = query.data
   return (
@@ -159,9 +159,9 @@ export function Task({ id }: { id: string }) {
               <Figure title="State" value={<Badge state={state} />}>
                 {changed_ms && `since ${date(changed_ms)}`}
               </Figure>
-              <Figure title="Worker" value={nameOf(worker ?? '–')} />
+              <Figure title="Worker" value={worker ? <MemberLink peer={worker} /> : '–'} />
               <Figure title="Attempts" value={attempts} />
-              <Figure title="Submitted by" value={nameOf(author ?? '–')}>
+              <Figure title="Submitted by" value={author ? <MemberLink peer={author} /> : '–'}>
                 {accepted_ms && date(accepted_ms)}
               </Figure>
             </div>

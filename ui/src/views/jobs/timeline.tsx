@@ -7,6 +7,7 @@ import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { href } from '../../state/route'
 import { api } from '../../state/session'
+import { MemberLink } from '../members/link'
 
 const PAGE_TASKS = 500
 
@@ -70,7 +71,9 @@ export function Timeline({ job }: { job: Schemas['JobStatus'] }) {
                 .map(([worker, rows]) => (
                   <div key={worker}>
                     <div>
-                      <b>{nameOf(worker)}</b>
+                      <b>
+                        <MemberLink peer={worker} />
+                      </b>
                       <small>{plural(rows.flat().length, 'task')}</small>
                     </div>
                     <div class="lane" aria-hidden="true">
