@@ -216,7 +216,7 @@ step('a token is offered only what it allows', async () => {
   await ui.visit('')
   await ui.press('Sign out')
   await signInWith('tasks')
-  await ui.see('No jobs yet')
+  await ui.row('word-count').waitFor()
   assert.deepEqual(await views.allInnerTexts(), ['Jobs'])
   await ui.press('Sign out')
   await signInWith('read')
