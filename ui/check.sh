@@ -1,7 +1,7 @@
 #!/bin/bash
 # Checks the dashboard:  check.sh [source] [peer] [previews] [jobs] [registry] [private] [cluster] [demo]     all by default
 # `source` lints it and compares the embedded files with it; the others drive Chromium against daemons of IPFS_KIT_BIN.
-# `previews` first installs pyarrow, Polars and DuckDB into the Python environment WRITERS.
+# `previews` and `registry` first make the Python environment WRITERS: pyarrow, Polars, DuckDB and the Python client.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 IPFS_KIT_BIN=$(realpath -m "${IPFS_KIT_BIN:-${CARGO_TARGET_DIR:-$HERE/../target}/debug/ipfs-kit}")
@@ -20,7 +20,10 @@ for part in "$@"; do
         npm run build -- --check
         npm run lint
     else
-        [ "$part" != previews ] || ../tests/interop/venv.sh ../../ui/tests/writers "$WRITERS"
+        if [ "$part" = previews ] || [ "$part" = registry ]; then
+            ../tests/interop/venv.sh ../../ui/tests/writers "$WRITERS"
+            realpath ../sdk/python/src >"$("$WRITERS/bin/python" -c 'import site; print(site.getsitepackages()[0])')/sdk.pth"
+        fi
         timeout 900 node --test-reporter spec "tests/$part.test.mjs"
     fi
 done

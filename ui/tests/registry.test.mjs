@@ -1,6 +1,6 @@
 // Models and datasets in the dashboard, and the views that lead to them: first on a lone peer, then in a cluster.
 // The tests build on each other.
-//   SDK_PYTHON   a Python with ipfs_kit_sdk and huggingface_hub, which runs the lines that a version's page offers
+//   WRITERS   a Python environment with ipfs_kit_sdk and huggingface_hub, which runs the lines that a version's page offers
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { Daemon, binary } from '../../sdk/js/scripts/daemon.mjs'
 import { Dashboard, end, folder } from './browser.mjs'
 
-const { SDK_PYTHON } = process.env
+const SDK_PYTHON = join(process.env.WRITERS, 'bin/python')
 const MARKUP = '<img src=x onerror=alert(1)>'
 const ODD_FILE = `${MARKUP} & "100%" #1?.txt`
 const LONG_METRIC = 'validation_'.repeat(9)
@@ -174,8 +174,7 @@ step('the line for the shell fetches the version', async () => {
   assert.match(await linesFor('Python'), /models\.pull\("acme\/net@2"\)/)
 })
 
-if (!SDK_PYTHON) console.log('LOUD  the lines for Python were not run: SDK_PYTHON is not set')
-test('the lines for Python fetch the version', { skip: !SDK_PYTHON }, async () => {
+test('the lines for Python fetch the version', async () => {
   const versions = [
     ['model&name=acme/net&id=2', 'weights.bin', 'newer'],
     ['dataset&name=clean&id=1', 'a.txt', 'clean'],

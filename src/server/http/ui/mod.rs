@@ -127,7 +127,7 @@ fn policy(gateway: Option<&str>) -> String {
     let only = source.as_deref().unwrap_or("'none'");
     format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {also}; \
-         img-src 'self' {also}; media-src {only}; frame-src {only}; base-uri 'none'; \
+         img-src 'self' {also}; media-src {only}; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
          trusted-types 'none'"
     )

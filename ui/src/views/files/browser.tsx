@@ -9,13 +9,15 @@ import { Preview } from './preview'
 interface Props {
   /** A folder or a file. */
   cid: string
+  /** What `cid` is called in the path, and in a download if it is a file. */
+  name: string
   /** Such as `train/a.csv`; empty for `cid` itself. */
   path: string
   /** The address that shows another such path. */
   hrefOf: (path: string) => string
 }
 
-export function FileBrowser({ cid, path, hrefOf }: Props) {
+export function FileBrowser({ cid, name, path, hrefOf }: Props) {
   const names = path.split('/').filter(Boolean)
   const pathOf = (names: string[]) => ['/ipfs', cid, ...names].join('/')
   const hrefBelow = (names: string[]) => (path: string) => hrefOf([...names, path].filter(Boolean).join('/'))
@@ -29,7 +31,7 @@ export function FileBrowser({ cid, path, hrefOf }: Props) {
     <div class="browser">
       <div>
         <nav class="crumbs" aria-label="Path">
-          {['All files', ...names].map((name, depth) => (
+          {[name, ...names].map((name, depth) => (
             <a key={depth} href={hrefOf(names.slice(0, depth).join('/'))}>
               {name}
             </a>
@@ -46,7 +48,7 @@ export function FileBrowser({ cid, path, hrefOf }: Props) {
           entry.type === 'directory' ? (
             <Listing key={key} cid={entry.cid} hrefOf={hrefBelow(names)} />
           ) : (
-            <Preview key={key} entry={entry} parent={parent} />
+            <Preview key={key} entry={names.length ? entry : { ...entry, name }} parent={parent} />
           )
         }
       </Loaded>

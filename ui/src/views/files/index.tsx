@@ -95,6 +95,11 @@ function Crumbs({ path }: { path: string }) {
     name: index === 1 && hasNamespace ? short(name) : name,
     path: lead + names.slice(0, index + 1).join('/'),
   }))
+
+  // The name of a version may have slashes, as in `model:acme/net@2`.
+  const version = /^(dataset|model):[^@]*@[^/]*/.exec(path)?.[0]
+  if (version) crumbs.splice(0, version.split('/').length, { name: version, path: version })
+
   return (
     <nav class="crumbs" aria-label="Path">
       <a href={href('files')}>Home</a>

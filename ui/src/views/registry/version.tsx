@@ -72,7 +72,12 @@ export function VersionPage({ kind, name, id, path }: { kind: Kind; name: string
 
   const files = version && (
     <Card title={path ? undefined : 'Files'}>
-      <FileBrowser cid={version.cid} path={path} hrefOf={(path) => href('registry', { kind, name, id, path })} />
+      <FileBrowser
+        cid={version.cid}
+        name={title}
+        path={path}
+        hrefOf={(path) => href('registry', { kind, name, id, path })}
+      />
     </Card>
   )
   return (
