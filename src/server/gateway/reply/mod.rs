@@ -5,7 +5,6 @@ mod file;
 mod formats;
 mod headers;
 mod listing;
-mod media_type;
 mod site;
 
 use std::{
@@ -38,6 +37,7 @@ use crate::{
     content::Content,
     dag::{DagPath, unixfs::Attributes},
     names::Name,
+    node::upload::media_type,
 };
 
 /// A request whose root is known.

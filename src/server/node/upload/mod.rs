@@ -8,6 +8,7 @@
 mod base;
 mod fill;
 mod leases;
+pub(crate) mod media_type;
 mod restore;
 mod session;
 mod spread;

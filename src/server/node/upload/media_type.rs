@@ -1,5 +1,5 @@
-//! Sans-IO: the `Content-Type` of a file. The name comes first, so that HTML in a `.txt` file stays
-//! text.
+//! Sans-IO: the media type of a file. The checks of uploads go by its bytes alone. The gateway tries
+//! the name first, so that HTML in a `.txt` file stays text.
 
 use serde::de::IgnoredAny;
 
