@@ -51,7 +51,7 @@ use axum::{
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
-pub(crate) use access::Caller;
+pub(crate) use access::{Caller, UploadChecks};
 pub use client::{Client, ClientError};
 pub use error::HttpError;
 pub(crate) use route::Route;

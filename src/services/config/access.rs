@@ -19,6 +19,17 @@ pub struct AccessOptions {
     pub rate_limit: Option<NonZeroU32>,
     /// Maximum size of a request body, in bytes.
     pub max_body: Option<u64>,
+    /// The media types that callers without `admin` may upload, in lower case; empty for all.
+    pub allowed_types: Vec<String>,
+    /// The program that checks their files, and its arguments; empty for none.
+    pub scanner: Vec<String>,
+}
+
+impl AccessOptions {
+    /// Whether the uploads of callers without `admin` are checked.
+    pub fn checks_uploads(&self) -> bool {
+        !self.allowed_types.is_empty() || !self.scanner.is_empty()
+    }
 }
 
 impl Settings {
@@ -27,8 +38,10 @@ impl Settings {
         let path = |name| self.path(name, config);
         let limit = |name| self.get(name).number().filter(|limit| *limit > 0);
         let origins = self.list("api.cors_origins");
+        let allowed_types = self.list("api.allowed_types");
+        let scanner = self.text("api.scanner").unwrap_or_default();
 
-        AccessOptions {
+        let mut options = AccessOptions {
             requires_token: self.get("api.auth") == Value::Text("required".into()),
             first_token_file: path("api.first_token_file"),
             certificate: path("api.certificate"),
@@ -38,7 +51,13 @@ impl Settings {
             rate_limit: limit("api.rate_limit")
                 .and_then(|rate| NonZeroU32::new(u32::try_from(rate).ok()?)),
             max_body: limit("api.max_body"),
-        }
+            allowed_types: Vec::from_iter(allowed_types.iter().map(|text| text.to_lowercase())),
+            scanner: scanner.split_whitespace().map(str::to_owned).collect(),
+        };
+
+        // Otherwise a caller could avoid the checks by leaving out its token.
+        options.requires_token |= options.checks_uploads();
+        options
     }
 }
 

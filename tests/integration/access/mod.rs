@@ -7,6 +7,7 @@ mod monitor;
 mod probes;
 mod routes;
 mod tokens;
+mod upload_checks;
 mod work;
 
 use std::{

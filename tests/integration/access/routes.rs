@@ -29,7 +29,7 @@ const CHANGES: &[&str] = &[
 ];
 
 /// Each operation as `METHOD /PATH`, with its scopes.
-fn operations(daemon: &Daemon, token: &str) -> Vec<(String, Vec<String>)> {
+pub(super) fn operations(daemon: &Daemon, token: &str) -> Vec<(String, Vec<String>)> {
     let document: Value =
         serde_json::from_str(&call(daemon, token, "GET /openapi.json", "").2).unwrap();
 

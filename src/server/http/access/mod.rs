@@ -1,5 +1,5 @@
 //! Decides which requests reach their handlers: browser guards, tokens, scopes, rate and body
-//! limits, the audit log.
+//! limits, the checks of uploads, the audit log.
 //!
 //! Invariants: where tokens are required, no TCP caller is trusted for its address, because a proxy
 //! makes every caller look local; a request ends with its token; no secret is stored or logged.
@@ -15,6 +15,7 @@ mod refusal;
 mod scope;
 mod token_file;
 mod tokens;
+mod upload_checks;
 mod work;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -34,6 +35,7 @@ pub use scope::Scope;
 pub use token_file::read_token;
 pub(crate) use tokens::{Grant, TokenError};
 pub use tokens::{Tokens, new_secret};
+pub(crate) use upload_checks::UploadChecks;
 pub(crate) use work::Work;
 
 use super::{
@@ -51,6 +53,7 @@ use bodies::BodyMeter;
 use cluster_tokens::ClusterTokens;
 use refusal::Refusal;
 use tokens::{Origin, Token};
+use upload_checks::Checker;
 
 /// How long a browser may cache the reply to a preflight request.
 const PREFLIGHT_TTL: Duration = Duration::from_secs(600);
@@ -133,6 +136,7 @@ pub struct Access {
     options: AccessOptions,
     tokens: Tokens,
     cluster_tokens: Option<Arc<ClusterTokens>>,
+    checker: Option<Arc<Checker>>,
     audit: Arc<AuditLog>,
     /// Only routes whose paths begin with this are audited.
     audited_prefix: &'static str,
@@ -180,6 +184,7 @@ impl Access {
         let repo = node.repo().dir();
         let audit = AuditLog::new(repo, node.tasks().clone());
         Access {
+            checker: Checker::new(node, &options),
             options,
             tokens: Tokens::of(repo),
             cluster_tokens: None,
@@ -318,7 +323,7 @@ impl Access {
         }
     }
 
-    /// Checks the caller's rate limit and scopes. A missing scope is audited.
+    /// Checks the caller's rate limit and rights. A missing right is audited.
     fn authorize(
         &self,
         caller: Caller,
@@ -330,20 +335,36 @@ impl Access {
         };
 
         self.check_rate(token)?;
-        if token.has_any(&route.scopes) {
+        let Err(refusal) = self.check_rights(token, route, request) else {
             return Ok(caller);
-        }
+        };
 
         if route.is_audited {
             self.audit
                 .begin(route, &caller, request)
-                .end(StatusCode::FORBIDDEN);
+                .end(refusal.status_and_kind().0);
         }
-        Err(Refusal::Scope {
-            path: route.path,
-            needed: route.scope_text(),
-            token: token.grant.name.clone(),
-        })
+        Err(refusal)
+    }
+
+    fn check_rights(
+        &self,
+        token: &Token,
+        route: &Route,
+        request: &mut Request,
+    ) -> Result<(), Refusal> {
+        if !token.has_any(&route.scopes) {
+            return Err(Refusal::Scope {
+                path: route.path,
+                needed: route.scope_text(),
+                token: token.grant.name.clone(),
+            });
+        }
+
+        match &self.checker {
+            Some(checker) if !token.has_any(&[Scope::Admin]) => checker.admit(route, request),
+            _ => Ok(()),
+        }
     }
 
     /// Runs the handler of an authorised request under the body limit, and audits it.

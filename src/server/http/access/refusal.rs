@@ -41,12 +41,26 @@ pub(super) enum Refusal {
     Rate(NonZeroU32),
     #[error("the request body is over the limit of {}; see the setting `api.max_body`", size(*.0))]
     TooLarge(u64),
+    #[error(
+        "{0} needs the scope admin here: this node checks uploads, and cannot check what that \
+         would keep; upload whole files with `ipfs-kit add`"
+    )]
+    Unchecked(&'static str),
+    #[error(
+        "incremental uploads need the scope admin here: this node checks uploads; send whole files \
+         to /api/v0/add"
+    )]
+    IncrementalUpload,
 }
 
 impl Refusal {
     pub fn status_and_kind(&self) -> (StatusCode, Kind) {
         match self {
-            Refusal::WebPage(_) | Refusal::Scope { .. } => (StatusCode::FORBIDDEN, Kind::Denied),
+            Refusal::WebPage(_) | Refusal::Scope { .. } | Refusal::Unchecked(_) => {
+                (StatusCode::FORBIDDEN, Kind::Denied)
+            }
+            // On this kind, the clients of every release fall back to a plain add.
+            Refusal::IncrementalUpload => (StatusCode::NOT_FOUND, Kind::NotFound),
             Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),
             Refusal::Unverified | Refusal::NotJoined => {
                 (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline)

@@ -29,7 +29,7 @@ use crate::{
         replication::{PinState, Pool},
     },
     config::duration,
-    http::{HttpError, params::Params, paths},
+    http::{HttpError, UploadChecks, params::Params, paths},
     names::ContentPath,
     node::Node,
 };
@@ -264,6 +264,7 @@ pub fn label(text: &str) -> Result<(String, String), &'static str> {
 
 pub(super) async fn add(
     State(node): State<Node>,
+    checks: UploadChecks,
     Json(request): Json<AddRequest>,
 ) -> Reply<ClusterPinsReply> {
     let AddRequest {
@@ -277,6 +278,13 @@ pub(super) async fn add(
     let owner = owner(given.as_deref())?;
     let labels = labels.unwrap_or_default();
     let follow = follow == Some(true);
+
+    for text in &pins.cids {
+        match cid::parse(text) {
+            Ok(root) if !follow => checks.root(&node, root).await?,
+            _ => checks.forbid("a pin of anything but a CID")?,
+        }
+    }
 
     if name.is_none() && labels.is_empty() && expire_in.is_none() && owner == USER && !follow {
         return cluster_pins::add(State(node), Json(pins)).await;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Json;
 use crate::{
     content::EntryKind,
-    http::{HttpError, Route, Scope, params::Params, paths},
+    http::{HttpError, Route, Scope, UploadChecks, params::Params, paths},
     node::Node,
     registry::{
         Collection, Diff, Draft, List, Location, Log, Reference, RemovedList, RestoredVersions,
@@ -192,8 +192,13 @@ async fn diff(State(node): State<Node>, params: Params) -> Reply<Diff> {
     ))
 }
 
-async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Reply<Version> {
+async fn push(
+    State(node): State<Node>,
+    checks: UploadChecks,
+    Json(request): Json<RegistryPush>,
+) -> Reply<Version> {
     let path = paths::resolve_files(&node, &Params::default(), &request.content).await?;
+    checks.root(&node, path.root).await?;
     let root = node.registry().content_for_push()?.node_stat(&path).await?;
     if !matches!(root.kind, EntryKind::File | EntryKind::Directory) {
         return Err(HttpError::invalid(format!(

@@ -26,7 +26,7 @@ use crate::{
         mfs::{CpOptions, FilesPath},
     },
     dag::{Chunking, ImportParams, Layout, cids::CidText, unixfs::Attributes},
-    http::{HttpError, model::AddEvent, params::Params, reply},
+    http::{HttpError, UploadChecks, model::AddEvent, params::Params, reply},
     node::Node,
 };
 use backlog::Backlog;
@@ -45,6 +45,7 @@ const FAST_PROVIDE_OPTIONS: [&str; 3] =
 /// Adds the files of the form.
 pub async fn add(
     State(node): State<Node>,
+    checks: UploadChecks,
     params: Params,
     version: Version,
     headers: HeaderMap,
@@ -72,7 +73,15 @@ pub async fn add(
         (false, false) => AddEventFilter::Added,
     };
 
+    let passed = (!options.only_hash).then(|| checks.clone());
     let lines = ReceiverStream::new(events).filter_map(move |event| {
+        // The client may pin a root as soon as it has read its line.
+        if let (Some(checks), Event::Added(added)) = (&passed, &event)
+            && !added.path.contains('/')
+        {
+            checks.remember(added.cid);
+        }
+
         let line = match event {
             Event::Progress { path, bytes } if progress => Some(AddEvent {
                 name: path,
@@ -91,7 +100,7 @@ pub async fn add(
     let lines = reply::json_lines(lines).boxed();
     let adding = async move {
         let (added, buffered) = tokio::join!(
-            run(content, options, form, to_files, pusher),
+            run(content, options, form, checks, to_files, pusher),
             backlog.fill(lines, early)
         );
         buffered?;
@@ -145,6 +154,7 @@ async fn run(
     content: Content,
     options: AddOptions,
     mut form: Form,
+    checks: UploadChecks,
     to_files: Option<FilesPath>,
     pusher: Option<Node>,
 ) -> Result<(), HttpError> {
@@ -172,14 +182,17 @@ async fn run(
             }
             Some("application/symlink") => {
                 let target = read_symlink_target(part).await?;
+                checks.symlink(&path, &target).await?;
                 tree.symlink(&path, head.attributes, &target).await?;
                 has_tree = true;
             }
             _ if path.is_empty() && options.wrap => {
-                tree.nameless(head.attributes, part.pieces()).await?;
+                let pieces = checks.file(&path, part.pieces()).await?;
+                tree.nameless(head.attributes, pieces).await?;
             }
             _ if path.is_empty() => {
-                content.add_stream(part.pieces(), options.clone()).await?;
+                let pieces = checks.file(&path, part.pieces()).await?;
+                content.add_stream(pieces, options.clone()).await?;
                 if to_files.is_some() {
                     let message = "to-files: content without a name cannot be put into the files \
                         tree; name it with `--stdin-name`";
@@ -187,7 +200,8 @@ async fn run(
                 }
             }
             _ => {
-                tree.file(&path, head.attributes, part.pieces()).await?;
+                let pieces = checks.file(&path, part.pieces()).await?;
+                tree.file(&path, head.attributes, pieces).await?;
                 has_tree = true;
             }
         }

@@ -9,8 +9,9 @@ use serde::Serialize;
 use super::{content, form::Args, resolve_all};
 use crate::{
     base::{Cid, Kind, cid, heavy},
+    dag::DagPath,
     http::{
-        HttpError, Route, Scope,
+        HttpError, Route, Scope, UploadChecks,
         params::Params,
         rest::{
             self,
@@ -100,7 +101,15 @@ async fn request(node: &Node, params: &Params) -> Result<rest::Json<PinsRequest>
     }))
 }
 
-async fn add(node: State<Node>, Args(params): Args) -> Result<Json<ClusterPinsReply>, HttpError> {
+async fn add(
+    node: State<Node>,
+    checks: UploadChecks,
+    Args(params): Args,
+) -> Result<Json<ClusterPinsReply>, HttpError> {
+    for path in params.parse_args(DagPath::parse).await? {
+        checks.root(&node, path.root).await?;
+    }
+
     let request = request(&node, &params).await?;
     cluster_pins::add(node, request).await
 }

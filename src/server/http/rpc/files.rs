@@ -19,7 +19,7 @@ use crate::{
     },
     dag::{DagPath, cids::CidText, unixfs::Attributes},
     http::{
-        HttpError,
+        HttpError, UploadChecks,
         model::files::{FlushReply, LsEntry, LsReply, MODE_DIR, MODE_SYMLINK, StatReply, go_mode},
         params::Params,
         paths,
@@ -440,7 +440,12 @@ async fn read(State(node): State<Node>, params: Params) -> Result<Response<Body>
 }
 
 /// Writes the form's first part into a file.
-async fn write(State(node): State<Node>, params: Params, mut form: Form) -> EmptyReply {
+async fn write(
+    State(node): State<Node>,
+    checks: UploadChecks,
+    params: Params,
+    mut form: Form,
+) -> EmptyReply {
     let options = WriteOptions {
         offset: bytes(&params, &["offset", "o"], "offset")?.unwrap_or(0),
         count: bytes(&params, &["count", "n"], "count")?,
@@ -456,14 +461,21 @@ async fn write(State(node): State<Node>, params: Params, mut form: Form) -> Empt
         exclusive: flag(&params, &["exclusive"], false)?,
     };
 
+    let starts_empty = options.truncate || mode.exclusive;
+    if !starts_empty || options.offset > 0 || options.count.is_some() {
+        checks.forbid("`files write` without `--truncate`, or with an offset or a count,")?;
+    }
+
     let path = path(&params, 0, "path")?;
     let flush = wants_flush(&params)?;
     let part = form
         .next_part()
         .await?
         .ok_or_else(|| form::missing("data"))?;
+    let name = path.to_string();
+    let pieces = checks.file(name.as_bytes(), part.pieces()).await?;
     Ok(files(&node, &params)?
-        .write_in_mode(&path, &options, mode, part.pieces(), flush)
+        .write_in_mode(&path, &options, mode, pieces, flush)
         .await?)
 }
 
@@ -480,7 +492,7 @@ async fn mkdir(State(node): State<Node>, params: Params) -> EmptyReply {
 }
 
 /// Copies an IPFS path or a path of the tree.
-async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
+async fn cp(State(node): State<Node>, checks: UploadChecks, params: Params) -> EmptyReply {
     let options = CpOptions {
         parents: flag(&params, &["parents", "p"], false)?,
         force: flag(&params, &["force"], false)?,
@@ -496,6 +508,9 @@ async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
     }
 
     let from = resolved.as_deref().unwrap_or(from);
+    if let Ok(outside) = DagPath::parse(from) {
+        checks.root(&node, outside.root).await?;
+    }
     Ok(files(&node, &params)?
         .cp(from, &to, &options, wants_flush(&params)?)
         .await?)

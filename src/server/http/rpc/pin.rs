@@ -16,7 +16,7 @@ use crate::{
     content::{Content, PinEntry, PinFilter, PinProgress, PinType},
     dag::{DagPath, cids::CidText},
     http::{
-        HttpError,
+        HttpError, UploadChecks,
         model::{
             BadNode, PinEvent, PinLine, PinList, PinType as TypeReply, PinVerifyLine, PinsReply,
         },
@@ -57,6 +57,7 @@ fn name(params: &Params) -> Result<Option<String>, HttpError> {
 /// Adds pins concurrently and fetches missing blocks; when one pin fails, the others stay.
 pub async fn add(
     State(node): State<Node>,
+    checks: UploadChecks,
     Args(params): Args,
 ) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
@@ -74,6 +75,9 @@ pub async fn add(
     let with_progress = params.flag("progress")?.unwrap_or(false);
     let text = params.cid_text()?;
     let paths = paths(&params).await?;
+    for path in &paths {
+        checks.root(&node, path.root).await?;
+    }
 
     let progress = PinProgress::default();
     let counter = progress.clone();

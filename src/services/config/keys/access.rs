@@ -86,7 +86,40 @@ pub(super) const KEYS: &[Key] = &[
         "maximum size of a request body, including uploads; 0 means no limit",
     )
     .default(|| Value::Bytes(0)),
+    Key::new(
+        "api.allowed_types",
+        "IPFS_KIT_API_ALLOWED_TYPES",
+        Shape::List("media types such as text/plain or image/*"),
+        "the types of files, judged by their first bytes, that tokens without `admin` may upload; \
+         if set, the API requires tokens, and refuses those tokens the routes that it cannot check",
+    )
+    .unset("all types")
+    .check(check_media_types),
+    Key::new(
+        "api.scanner",
+        "IPFS_KIT_API_SCANNER",
+        Shape::Text("a program and its arguments, such as `clamdscan -`"),
+        "gets each file from a token without `admin` on standard input, and admits it by exit \
+         status 0; restricts the API as `api.allowed_types` does",
+    )
+    .unset("no scanner"),
 ];
+
+fn check_media_types(value: &Value) -> Result<(), String> {
+    let is_name = |name: &str| {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
+        !name.is_empty() && name.chars().all(is_allowed)
+    };
+    let is_type = |text: &str| {
+        text.split_once('/')
+            .is_some_and(|(family, name)| is_name(family) && (name == "*" || is_name(name)))
+    };
+
+    match list(value)?.iter().find(|text| !is_type(text)) {
+        Some(text) => Err(format!("has '{text}', which is not TYPE/SUBTYPE or TYPE/*")),
+        None => Ok(()),
+    }
+}
 
 fn check_origins(value: &Value) -> Result<(), String> {
     let is_invalid = |text: &&String| *text != "none" && origin(text).is_none();

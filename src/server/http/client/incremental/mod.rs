@@ -189,7 +189,8 @@ impl Run<'_> {
             .call(|| self.request("/api/v1/uploads/terms").json(&request))
             .await
         {
-            // A daemon of an earlier release, or another implementation of Kubo's API.
+            // A daemon of an earlier release, one that checks whole files, or another
+            // implementation of Kubo's API.
             Err(
                 ClientError::Refused {
                     kind: Kind::NotFound,
@@ -197,7 +198,7 @@ impl Run<'_> {
                 }
                 | ClientError::Malformed { .. },
             ) => {
-                info!("the daemon does not support incremental uploads; reading all files");
+                info!("the daemon does not accept incremental uploads; reading all files");
                 return self.add_plain().await;
             }
             terms => terms?,
