@@ -2,6 +2,7 @@
 # Builds a wheel, a tarball, a .deb and the context of the container image from one binary, for this machine's architecture.
 #   deploy/package.sh [FOLDER]    by default target/packages
 # IPFS_KIT_BIN names a binary that is built already. No wheel is made then, and the packages need that binary's glibc.
+# Build it with `--features parquet`, as the wheel's is.
 # Needs binutils, dpkg-dev for the .deb, and what wheel/build.sh needs.
 set -euo pipefail
 umask 022
@@ -30,6 +31,8 @@ wheel() {
 glibc_floor() {
   LC_ALL=C readelf --version-info "$BIN" | sed -nE 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/; s/.*Name: GLIBC_([0-9.]+) .*/\1/p' | sort -V | tail -n 1
 }
+
+exports_parquet() { env -i "$BIN" --repo "$WORK/no-repo" --config /dev/null meta export --parquet >/dev/null 2>&1; }
 
 # Lays out $PREFIX as /usr or /usr/local.
 lay_out() {
@@ -77,6 +80,7 @@ deb() {
 mkdir -p "$OUT"
 BIN=${IPFS_KIT_BIN:-$WORK/ipfs-kit}
 [ -n "${IPFS_KIT_BIN:-}" ] || wheel
+exports_parquet || echo "warning: the packages cannot export Parquet; build $BIN with \`--features parquet\`" >&2
 GLIBC=$(glibc_floor)
 VERSION=$("$BIN" --version | cut -d' ' -f2)
 NAME=ipfs-kit-$VERSION-$(uname -m)-linux

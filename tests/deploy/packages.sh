@@ -5,6 +5,14 @@
 . "$(dirname "${BASH_SOURCE[0]}")/tools.sh"
 export SCRATCH ROOT CHECK_LINES=100
 
+# The binary under test may lack the feature; wheel.sh checks the one that users get.
+builds_and_tells_of_parquet() {
+  local expected=0
+  "$ROOT/deploy/package.sh" "$SCRATCH/out" 2>"$SCRATCH/notes" || { cat "$SCRATCH/notes"; return 1; }
+  "$BIN" --repo "$SCRATCH/no-repo" meta export --parquet >/dev/null || expected=1
+  [ "$(grep -c 'cannot export Parquet' "$SCRATCH/notes")" = "$expected" ]
+}
+
 tarball_runs() {
   mkdir "$SCRATCH/local" && tar -C "$SCRATCH/local" --strip-components 1 -xf "$SCRATCH"/out/*.tar.gz &&
     "$SCRATCH/local/bin/ipfs-kit" --version && man -M "$SCRATCH/local/share/man" ipfs-kit-auth-create | grep '^ *ipfs-kit auth create ci'
@@ -59,7 +67,7 @@ image_runs() {
 }
 export -f deb_works image_runs
 
-check "one command builds the packages" "$ROOT/deploy/package.sh" "$SCRATCH/out"
+check "one command builds the packages, and warns if they lack Parquet" builds_and_tells_of_parquet
 check "the tarball has the binary and its manual" tarball_runs
 check "the .deb asks for the glibc of its binary" deb_names_its_glibc
 check "the .deb installs, runs its service's command and the demo" isolated deb_works

@@ -60,6 +60,9 @@ assert cid == "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN", cid
 assert client.get(cid) == b"hello\n"'
 }
 
+# exports_parquet BINARY: a Parquet file begins with these bytes, even without records.
+exports_parquet() { clean "$1" meta export --parquet >"$SCRATCH/records" && [ "$(head -c 4 "$SCRATCH/records")" = PAR1 ]; }
+
 runs_on_old_glibc() {
   local libraries=$OLD_GLIBC/x86_64-conda-linux-gnu/sysroot/lib64
   [ -d "$libraries" ] || micromamba create -y -q -p "$OLD_GLIBC" -c conda-forge "sysroot_linux-64=$FLOOR" || return
@@ -79,6 +82,10 @@ fi
 check "the wheel needs glibc $FLOOR at most" wheel_fits
 check "so does the tarball" tarball_fits
 check "so does the .deb" deb_fits
+check "the wheel exports Parquet" exports_parquet "$BIN"
+check "so does the tarball" exports_parquet "$SCRATCH"/ipfs-kit-*/bin/ipfs-kit
+check "so does the .deb" exports_parquet "$SCRATCH/deb/usr/bin/ipfs-kit"
+check "so does the image" exports_parquet "$OUT/image/rootfs/usr/bin/ipfs-kit"
 check "a daemon stores a file on glibc $FLOOR" runs_on_old_glibc
 check "IPFSClient() works in an activated venv" client_works PATH="$VENV/bin" python
 check "IPFSClient() works in a venv that is not activated" client_works "$VENV/bin/python"
