@@ -7,6 +7,7 @@
 //! response.
 
 mod access;
+mod compression;
 mod error;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;

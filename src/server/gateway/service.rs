@@ -16,6 +16,7 @@ use prometheus_client::metrics::{counter::Counter, family::Family};
 
 use super::{
     access::{self, TokenCheck},
+    compression,
     error::{GatewayError, Result},
     limits::{Limits, is_nearby, visitor},
     pinned::Pinned,
@@ -140,6 +141,9 @@ impl Gateway {
             response = response.map(|_| reply::no_body());
         }
         self.add_common_headers(&mut response, forwarded_host.is_some());
+        if self.options.gzip {
+            response = compression::apply(&request, response);
+        }
 
         self.responses
             .get_or_create(&[("status", response.status().as_u16())])
@@ -167,6 +171,9 @@ impl Gateway {
             "Accept"
         };
         headers.insert(header::VARY, HeaderValue::from_static(vary));
+
+        // The operator's headers must not let a cache keep a private cluster's content.
+        headers.extend(self.options.headers.clone());
         if self.node.is_private() {
             access::protect(response.status(), response.headers_mut());
         }

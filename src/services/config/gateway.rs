@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+
 use super::{Config, ConfigError, Settings, address, keys, origin::Origin, value::Value};
 
 /// Where the gateway listens and what it serves.
@@ -26,6 +28,10 @@ pub struct GatewayOptions {
     /// How long a whole response may take.
     pub max_duration: Option<Duration>,
     pub max_requests: usize,
+    /// Whether text is compressed for clients that accept gzip.
+    pub gzip: bool,
+    /// The operator's headers, which every response gets.
+    pub headers: HeaderMap,
 }
 
 /// The content that a gateway serves.
@@ -91,6 +97,47 @@ impl Hosts {
     }
 }
 
+/// The headers that say what a response's bytes are.
+const OWN_HEADERS: [HeaderName; 9] = [
+    header::CONNECTION,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::CONTENT_RANGE,
+    header::CONTENT_TYPE,
+    header::ETAG,
+    header::LOCATION,
+    header::TRANSFER_ENCODING,
+    header::VARY,
+];
+
+/// Reads the items of `gateway.headers`. A variable or `config set` splits a value at its commas,
+/// so an item that does not begin with a name, a colon and a space continues the one before.
+pub(super) fn headers(items: &[String]) -> Result<HeaderMap, String> {
+    let mut lines = Vec::<(HeaderName, String)>::new();
+    for item in items {
+        let parts = item.split_once(": ");
+        let named = parts.and_then(|(name, value)| Some((name.parse().ok()?, value.trim().into())));
+        match (named, lines.last_mut()) {
+            (Some(line), _) => lines.push(line),
+            (None, Some((_, value))) if !item.contains(':') || item.contains("://") => {
+                *value = format!("{value}, {item}");
+            }
+            (None, _) => return Err(format!("has '{item}' instead of 'NAME: VALUE'")),
+        }
+    }
+
+    let mut headers = HeaderMap::new();
+    for (name, value) in lines {
+        if OWN_HEADERS.contains(&name) {
+            return Err(format!("has '{name}', which only the gateway may set"));
+        }
+        let value = HeaderValue::try_from(value)
+            .map_err(|_| format!("has a control character in the value of '{name}'"))?;
+        headers.append(name, value);
+    }
+    Ok(headers)
+}
+
 /// The address in `gateway.address` or `--gateway`; `None` for `off`.
 fn listen_address(text: &str) -> Result<Option<SocketAddr>, ConfigError> {
     if text == "off" {
@@ -152,6 +199,9 @@ impl Settings {
             max_duration: Some(Duration::from_millis(number("gateway.max_duration")))
                 .filter(|limit| !limit.is_zero()),
             max_requests: number("gateway.max_requests") as usize,
+            gzip: number("gateway.gzip") == 1,
+            headers: headers(&self.list("gateway.headers"))
+                .map_err(|reason| invalid(format!("gateway.headers {reason}")))?,
         })
     }
 }

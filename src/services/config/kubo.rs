@@ -143,6 +143,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "use `Addresses.AppendAnnounce`, which adds to the listen addresses",
     ),
     ("DNS", "see the setting `names.dns_servers`"),
+    ("Gateway.HTTPHeaders", "see the setting `gateway.headers`"),
     ("Gateway.PublicGateways", "see the setting `gateway.hosts`"),
     (
         "Identity",

@@ -7,6 +7,7 @@ mod files;
 mod operation;
 mod private;
 mod requests;
+mod settings;
 mod upstreams;
 
 use std::{

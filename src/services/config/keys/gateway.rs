@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{HOUR_MS, Key, SECOND_MS};
 use crate::config::{
     address,
-    gateway::Hosts,
+    gateway::{Hosts, headers},
     value::{Shape, Value, list, text, unusable},
 };
 
@@ -44,6 +44,21 @@ pub(super) const KEYS: &[Key] = &[
         "whether the gateway serves /routing/v1",
     )
     .unset("true if gateway.serve is all"),
+    Key::new(
+        "gateway.gzip",
+        "IPFS_KIT_GATEWAY_GZIP",
+        Shape::Flag,
+        "whether the gateway compresses text for clients that accept gzip",
+    )
+    .default(|| Value::Flag(false)),
+    Key::new(
+        "gateway.headers",
+        "IPFS_KIT_GATEWAY_HEADERS",
+        Shape::List("'NAME: VALUE'"),
+        "headers of every gateway response; they replace the gateway's own of the same name",
+    )
+    .unset("none")
+    .check(|value| headers(list(value)?).map(drop)),
     Key::new(
         "gateway.certificate",
         "IPFS_KIT_GATEWAY_CERTIFICATE",
