@@ -5,8 +5,8 @@ ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 BIN=${IPFS_KIT_BIN:-${CARGO_TARGET_DIR:-$ROOT/target}/release/ipfs-kit}
 [ -x "$BIN" ] || { echo "no binary at $BIN: build it with cargo build --release, or name it in IPFS_KIT_BIN"; exit 1; }
 SCRATCH=$(mktemp -d "${TMPDIR:-/tmp}/ipfs-kit-rig.XXXXXX")
-# A daemon with a public profile would ask the public routers.
-export IPFS_KIT_RETRIEVAL_ROUTERS=none
+# A daemon with a public profile would ask the public routers, and fetch the public AutoConf document.
+export IPFS_KIT_RETRIEVAL_ROUTERS=none IPFS_KIT_NETWORK_AUTOCONF=none
 PIDS=()
 PASSED=0
 FAILED=0

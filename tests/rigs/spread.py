@@ -184,8 +184,9 @@ class Run:
         """Kubo knows only the small node, and has to find the holders."""
         self.run(KUBO, "init", "--profile=test", "--empty-repo")
         self.run(KUBO, "config", "Routing.Type", "dhtclient")
-        # Kubo 0.40 pauses for a minute at each change of holders once it has found itself as a provider.
-        self.run(KUBO, "config", "--json", "Provide.Enabled", "false")
+        # Kubo 0.40 pauses at each change of holders once it has found itself as a provider.
+        own_id = json.loads((self.folder / "kubo/config").read_text())["Identity"]["PeerID"]
+        self.run(KUBO, "config", "--json", "Routing.IgnoreProviders", json.dumps([own_id]))
 
         with self.running(KUBO, "daemon"):
             until("the start of Kubo", lambda: expect((self.folder / "kubo/api").exists(), "it has no API"))

@@ -3,7 +3,9 @@
 //! Most cloud machines and containers have only a private address, and are reached through a NAT. A
 //! master learns the NAT's address from the members that observe it.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
+
+use libp2p::multiaddr::Protocol;
 
 use super::rpc::MAX_ADDRS;
 use crate::base::Multiaddr;
@@ -12,34 +14,58 @@ use crate::net::translated;
 /// The maximum number of NAT addresses: members in different networks may see different ones.
 const MAX_NAT_ADDRS: usize = 3;
 
-/// The addresses of the NATs in front of this node, oldest first.
+/// The IP addresses at which members see this node.
 #[derive(Debug, Default)]
-pub(crate) struct NatAddresses(Vec<IpAddr>);
+pub(crate) struct NatAddresses {
+    /// Those of the NATs in front of it, oldest first.
+    outer: Vec<IpAddr>,
+    /// Those of its own interfaces.
+    used: BTreeSet<IpAddr>,
+}
+
+fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
+    match address.iter().next()? {
+        Protocol::Ip4(ip) => Some(ip.into()),
+        Protocol::Ip6(ip) => Some(ip.into()),
+        _ => None,
+    }
+}
 
 impl NatAddresses {
     /// Records the IP address at which a member sees this node. A known address keeps its position,
     /// since every change of the list is written to the Raft log.
     pub(crate) fn add(&mut self, seen: IpAddr, own: &[Multiaddr]) {
-        if self.0.contains(&seen) || translated(own, seen).is_empty() {
+        if own.iter().any(|address| ip_of(address) == Some(seen)) {
+            self.used.insert(seen);
+        }
+        if self.outer.contains(&seen) || translated(own, seen).is_empty() {
             return;
         }
 
-        if self.0.len() == MAX_NAT_ADDRS {
-            self.0.remove(0);
+        if self.outer.len() == MAX_NAT_ADDRS {
+            self.outer.remove(0);
         }
-        self.0.push(seen);
+        self.outer.push(seen);
     }
 
     /// The node's NAT addresses, at most half of [`MAX_ADDRS`], followed by its own.
     pub(crate) fn with(&self, mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
         let outer: Vec<_> = self
-            .0
+            .outer
             .iter()
             .rev()
             .flat_map(|ip| translated(&own, *ip))
             .take(MAX_ADDRS / 2)
             .collect();
-        own.truncate(MAX_ADDRS - outer.len());
+
+        // A machine may have more bridges of containers than the list can hold.
+        let limit = MAX_ADDRS - outer.len();
+        if own.len() > limit {
+            let is_used =
+                |address: &Multiaddr| ip_of(address).is_none_or(|ip| self.used.contains(&ip));
+            let (used, others): (Vec<_>, Vec<_>) = own.into_iter().partition(is_used);
+            own = used.into_iter().chain(others).take(limit).collect();
+        }
         [outer, own].concat()
     }
 }
@@ -47,6 +73,18 @@ impl NatAddresses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_that_a_member_uses_outranks_the_bridges_of_containers() {
+        let at = |ip: String| format!("/ip4/{ip}/tcp/4001").parse::<Multiaddr>().unwrap();
+        let mut own = Vec::from_iter((1..=20).map(|bridge| at(format!("172.18.{bridge}.1"))));
+        own.push(at("10.0.0.2".into()));
+
+        let mut addresses = NatAddresses::default();
+        addresses.add("10.0.0.2".parse().unwrap(), &own);
+        let published = addresses.with(own.clone());
+        assert_eq!((&published[0], published.len()), (&own[20], MAX_ADDRS));
+    }
 
     #[test]
     fn only_the_address_of_a_nat_is_added_and_the_list_is_stable() {

@@ -101,6 +101,10 @@ pub struct Connectivity {
     pub swarm_key: Option<SwarmKey>,
     /// Bootstrap peers, as addresses that end in `/p2p/PEER`.
     pub bootstrap: Vec<Multiaddr>,
+    /// Whether a node of the public network also uses that network's bootstrap peers; `None` means
+    /// only if `bootstrap` is empty.
+    #[doc(hidden)]
+    pub auto_bootstrap: Option<bool>,
     /// Peers to stay connected to, as addresses that end in `/p2p/PEER`.
     pub peering: Vec<Multiaddr>,
     /// IP ranges whose peers are neither dialled nor accepted.
@@ -128,6 +132,12 @@ pub struct Connectivity {
 }
 
 impl Connectivity {
+    /// Whether the node is part of the public IPFS network.
+    #[doc(hidden)]
+    pub fn is_public_network(&self) -> bool {
+        self.profile.is_public() && self.swarm_key.is_none()
+    }
+
     /// The default of [`Connectivity::connections_per_address`].
     pub const PER_ADDRESS: u32 = 128;
 

@@ -113,6 +113,12 @@ impl Names {
         self.inner.delegated.lock().push(router);
     }
 
+    /// Replaces the routers.
+    #[doc(hidden)]
+    pub fn set_routers(&self, routers: Vec<Arc<dyn RecordRouter>>) {
+        *self.inner.delegated.lock() = routers;
+    }
+
     /// Marks a domain as the operator's: lookups of others neither delay its own nor evict its last
     /// link.
     pub fn reserve(&self, domain: Name) {

@@ -1,66 +1,105 @@
-//! The bootstrap peers of a repo: the file `bootstrap`, one address a line. Without the file they
-//! are the profile's defaults.
+//! The bootstrap peers of a repo: the file `bootstrap`, with an address or `auto` on each line.
+//! Without the file they come from the settings.
 
 use std::{collections::HashSet, fs, io, path::Path};
 
 use super::{Node, NodeError};
 use crate::{
     base::{Multiaddr, id_text, spawn_blocking, text_file},
-    config::ConfigError,
-    net::{Connectivity, PUBLIC_BOOTSTRAP, SwarmKey},
+    config::{ConfigError, autoconf::PublicHosts},
+    net::{Connectivity, SwarmKey},
     store::write_atomic,
 };
 
 const FILE: &str = "bootstrap";
+/// The line that stands for the public network's current peers.
+const AUTO: &str = "auto";
 /// The key of a private network, as Kubo names the file.
 const KEY_FILE: &str = "swarm.key";
 /// The maximum size of either file.
 const MAX_BYTES: usize = 1 << 20;
 
-/// The default bootstrap peers of the public IPFS network.
+/// The built-in bootstrap peers of the public IPFS network.
 pub fn public() -> Vec<Multiaddr> {
-    PUBLIC_BOOTSTRAP
-        .iter()
-        .map(|text| {
-            text.parse()
-                .expect("the default bootstrap peers are multiaddresses")
-        })
-        .collect()
+    PublicHosts::built_in().bootstrap
 }
 
-/// Reads the files of a repo that say which network a node belongs to.
-pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivity, NodeError> {
+/// The network that a node belongs to.
+pub(super) struct Network {
+    pub connectivity: Connectivity,
+    /// Whether the bootstrap peers include the public network's.
+    pub has_auto: bool,
+    /// Whether the repo's file hides a list in the settings.
+    pub hides_setting: bool,
+}
+
+/// Reads the files of a repo that say which network a node belongs to. `auto` stands for the peers
+/// of `hosts`.
+pub(super) fn read(
+    folder: &Path,
+    mut connectivity: Connectivity,
+    hosts: &PublicHosts,
+) -> Result<Network, NodeError> {
     let file = folder.join(KEY_FILE);
     if let Some(text) = read_optional(&file)? {
         let key: SwarmKey = text
             .parse()
             .map_err(|reason| ConfigError::File { file, reason })?;
-        info!(%key, "only nodes with the same swarm key can connect");
         connectivity.swarm_key = Some(key);
     }
 
     let file = folder.join(FILE);
-    if let Some(text) = read_optional(&file)? {
-        let lines = text
-            .lines()
-            .enumerate()
-            .filter(|(_, line)| !line.trim().is_empty());
-        let parsed = lines.map(|(number, line)| {
-            let invalid = |e| ConfigError::File {
-                file: file.clone(),
-                reason: format!("line {}: {e}", number + 1),
-            };
-            id_text::decode(line.trim()).map_err(invalid)
-        });
-        connectivity.bootstrap = parsed.collect::<Result<_, _>>()?;
-    } else if connectivity.bootstrap.is_empty()
-        && connectivity.profile.is_public()
-        && connectivity.swarm_key.is_none()
-    {
-        connectivity.bootstrap = public();
+    let text = read_optional(&file)?;
+    let has_auto = match &text {
+        Some(text) => {
+            let (peers, has_auto) =
+                parse(text).map_err(|reason| ConfigError::File { file, reason })?;
+            connectivity.bootstrap = peers;
+            has_auto
+        }
+        None => {
+            let by_default = connectivity.bootstrap.is_empty();
+            connectivity.auto_bootstrap.unwrap_or(by_default) && connectivity.is_public_network()
+        }
+    };
+    if has_auto {
+        connectivity
+            .bootstrap
+            .retain(|peer| !hosts.bootstrap.contains(peer));
+        connectivity.bootstrap.extend_from_slice(&hosts.bootstrap);
     }
 
-    Ok(connectivity)
+    Ok(Network {
+        hides_setting: text.is_some() && connectivity.auto_bootstrap.is_some(),
+        connectivity,
+        has_auto,
+    })
+}
+
+/// The addresses in the file, and whether it includes the public network's peers.
+fn parse(text: &str) -> Result<(Vec<Multiaddr>, bool), String> {
+    let mut peers = Vec::new();
+    let mut has_auto = false;
+    for (number, line) in (1..).zip(text.lines()) {
+        match line.trim() {
+            "" => {}
+            AUTO => has_auto = true,
+            line => peers.push(id_text::decode(line).map_err(|e| format!("line {number}: {e}"))?),
+        }
+    }
+
+    // Earlier releases wrote the built-in peers in place of `auto`.
+    has_auto |= take_all(&mut peers, &public());
+    Ok((peers, has_auto))
+}
+
+/// Removes `group` from `peers` if they include all of it, and returns whether they did.
+fn take_all(peers: &mut Vec<Multiaddr>, group: &[Multiaddr]) -> bool {
+    let has_all = group.iter().all(|peer| peers.contains(peer));
+    if has_all {
+        peers.retain(|peer| !group.contains(peer));
+    }
+    has_all
 }
 
 /// Reads a text file; `None` if it does not exist.
@@ -79,9 +118,19 @@ fn read_optional(file: &Path) -> Result<Option<String>, NodeError> {
 }
 
 impl Node {
+    pub(super) fn network(&self) -> Result<Network, NodeError> {
+        let hosts = self.inner.autoconf.hosts();
+        read(self.repo().dir(), self.inner.connectivity.clone(), &hosts)
+    }
+
+    /// The public network's current bootstrap peers.
+    pub(crate) fn auto_bootstrap_peers(&self) -> Vec<Multiaddr> {
+        self.inner.autoconf.hosts().bootstrap
+    }
+
     /// The bootstrap peers: where the node begins to look for others.
     pub fn bootstrap_peers(&self) -> Result<Vec<Multiaddr>, NodeError> {
-        Ok(read(self.repo().dir(), self.inner.connectivity.clone())?.bootstrap)
+        Ok(self.network()?.connectivity.bootstrap)
     }
 
     /// Changes the bootstrap peers, also for later starts; returns what `change` returns. Changes
@@ -107,7 +156,13 @@ impl Node {
             let mut seen = HashSet::new();
             peers.retain(|peer| seen.insert(peer.clone()));
 
-            let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
+            let mut own = peers.clone();
+            let has_auto = take_all(&mut own, &node.auto_bootstrap_peers());
+            let mut lines: String = own.iter().map(|peer| format!("{peer}\n")).collect();
+            if has_auto {
+                lines += &format!("{AUTO}\n");
+            }
+
             // The next start would refuse a larger file.
             if lines.len() > MAX_BYTES {
                 return Err(failed(format!(
@@ -129,7 +184,17 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::Profile;
+    use crate::net::{PUBLIC_BOOTSTRAP, Profile};
+
+    #[test]
+    fn the_built_in_peers_in_a_file_stand_for_the_current_ones() {
+        let own = "/ip4/10.0.0.1/tcp/4001";
+        let released = format!("{}\n{own}\n", PUBLIC_BOOTSTRAP.join("\n"));
+        assert_eq!(parse(&released), Ok((vec![own.parse().unwrap()], true)));
+
+        let (chosen, has_auto) = parse(&PUBLIC_BOOTSTRAP[1..].join("\n")).unwrap();
+        assert!(chosen == public()[1..] && !has_auto);
+    }
 
     #[test]
     fn the_files_of_the_repo_override_the_defaults_of_the_profile() {
@@ -137,7 +202,7 @@ mod tests {
         let with = |profile| {
             let mut connectivity = Connectivity::default();
             connectivity.profile = profile;
-            read(folder.path(), connectivity)
+            read(folder.path(), connectivity, &PublicHosts::built_in()).map(|it| it.connectivity)
         };
         assert!(with(Profile::Local).unwrap().bootstrap.is_empty());
         assert_eq!(

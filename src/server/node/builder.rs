@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{
-    Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_needs::LeaderNeeds,
-    cluster_settings::Adopter, dht_store::KvDhtStore, ports::PortChoice, reprovide, retrieval,
-    storage_limit, subscriptions::Subscriptions,
+    Inner, MetadataSpace, Node, NodeError, Online, autoconf::AutoConf, bootstrap,
+    cluster_needs::LeaderNeeds, cluster_settings::Adopter, dht_store::KvDhtStore,
+    ports::PortChoice, reprovide, retrieval, storage_limit, subscriptions::Subscriptions,
 };
 use crate::{
     base::{
@@ -20,7 +20,9 @@ use crate::{
         Cluster, ClusterOptions, Timing, Token, model::needs::Feature,
         settings::members::MemberValues,
     },
-    config::{self, Config, DEFAULT_SWARM_PORT, Join, Retrieval, settings::Search},
+    config::{
+        self, Config, DEFAULT_SWARM_PORT, Join, Retrieval, autoconf::PublicHosts, settings::Search,
+    },
     content::Content,
     deny::DenyList,
     exchange::Exchange,
@@ -222,6 +224,7 @@ impl NodeBuilder {
         storage_limit::apply(&config.storage, &repo)?;
         let tiers = super::tiering::open(&repo, self.tiers, &tasks).await?;
         let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
+        let autoconf = AutoConf::load(repo.dir(), &self.retrieval);
 
         let Services {
             content,
@@ -249,7 +252,7 @@ impl NodeBuilder {
             let assembled = assemble(
                 &config,
                 &self.connectivity,
-                &self.retrieval,
+                (&self.retrieval, &autoconf.hosts()),
                 &deny,
                 work,
                 &repo,
@@ -317,7 +320,7 @@ impl NodeBuilder {
             self.names,
             &tasks,
         );
-        retrieval::add_routers(&names, online.as_ref());
+        retrieval::set_routers(&names, online.as_ref());
         let pinning = online.as_ref().map(|Online { net, cluster, .. }| {
             Pinning::start(
                 content.clone(),
@@ -369,6 +372,7 @@ impl NodeBuilder {
             connectivity: self.connectivity,
             extensions: super::extensions::Extensions::new(versions),
             deny,
+            autoconf,
             bootstrap_lock: Default::default(),
             jobs,
             storage,
@@ -385,6 +389,10 @@ impl NodeBuilder {
         if !self.offline {
             node.tasks()
                 .spawn("datasets and models", node.registry().clone().keep_up());
+        }
+        if !self.offline && node.inner.connectivity.profile.is_public() {
+            node.tasks()
+                .spawn("autoconf", node.clone().follow_autoconf());
         }
 
         if let Some(join) = join
@@ -458,16 +466,29 @@ async fn try_open(config: &Config) -> Result<Repo, StoreError> {
 async fn assemble(
     config: &Config,
     connectivity: &Connectivity,
-    sources: &Retrieval,
+    (sources, hosts): (&Retrieval, &PublicHosts),
     deny: &DenyList,
     (handlers, labels): (Registry, Vec<Feature>),
     repo: &Repo,
     tasks: &Tasks,
 ) -> Result<OnlineServices, NodeError> {
     let mut notices = Vec::new();
+    let network = bootstrap::read(repo.dir(), connectivity.clone(), hosts)?;
+    let connectivity = &network.connectivity;
+    if let Some(key) = &connectivity.swarm_key {
+        info!(%key, "only nodes with the same swarm key can connect");
+    }
+    if network.hides_setting {
+        notices.push(format!(
+            "`discovery.bootstrap` is not used, because `ipfs-kit bootstrap` has made a list; delete \
+             {} to use the setting",
+            repo.dir().join("bootstrap").display()
+        ));
+    }
+
     let net = listen(config, connectivity.clone(), repo, tasks, &mut notices).await?;
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
-    let http = retrieval::http(sources, connectivity, repo, &net, &routing)?;
+    let http = retrieval::http(sources, connectivity, hosts, repo, &net, &routing)?;
     let exchange = Exchange::start_with(
         net.clone(),
         routing.clone(),
@@ -536,12 +557,11 @@ fn with_block_timeout(content: Content, config: &Config) -> Content {
 /// Starts the network. If the default port is in use, listens on another and adds a notice.
 async fn listen(
     config: &Config,
-    connectivity: Connectivity,
+    mut connectivity: Connectivity,
     repo: &Repo,
     tasks: &Tasks,
     notices: &mut Vec<String>,
 ) -> Result<Net, NodeError> {
-    let mut connectivity = bootstrap::read(repo.dir(), connectivity)?;
     connectivity.privacy = Cluster::privacy_on_disk(repo.dir());
 
     let mut options = NetOptions::new(repo.keypair().clone());

@@ -4,6 +4,7 @@
 //! complete once built (an offline one returns an error for the network), and [`Node::stop`] ends
 //! all services within its time limit. Start reading at [`Node::builder`].
 
+mod autoconf;
 #[doc(hidden)]
 pub mod backup;
 mod bootstrap;
@@ -84,6 +85,7 @@ struct Inner {
     notices: Vec<String>,
     connectivity: Connectivity,
     deny: DenyList,
+    autoconf: autoconf::AutoConf,
     /// Held while the file of bootstrap peers changes.
     bootstrap_lock: parking_lot::Mutex<()>,
     jobs: Option<crate::jobs::Jobs>,

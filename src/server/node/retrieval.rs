@@ -1,12 +1,14 @@
 //! Sets up the deny lists and the HTTP services of a node, and lets routing ask the cluster.
 
+use std::{path::PathBuf, sync::Arc};
+
 use futures::future::BoxFuture;
 
-use super::{Node, NodeError, Online, bootstrap};
+use super::{Node, NodeError, Online};
 use crate::{
     base::{Cid, Tasks},
     cluster::Cluster,
-    config::{Config, ConfigError, Retrieval},
+    config::{Config, ConfigError, Retrieval, autoconf::PublicHosts},
     deny::{DenyList, Unreadable},
     names::Names,
     net::{Connectivity, Net},
@@ -44,15 +46,13 @@ pub(super) async fn deny_list(
 pub(super) fn http(
     retrieval: &Retrieval,
     connectivity: &Connectivity,
+    hosts: &PublicHosts,
     repo: &Repo,
     net: &Net,
     routing: &Routing,
 ) -> Result<HttpRouting, NodeError> {
-    let mut options =
-        retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
-    options.ca_file = options
-        .ca_file
-        .map(|file| Config::new(repo.dir()).path(&file, std::env::var_os("HOME")));
+    let mut options = retrieval.http_options(connectivity, hosts)?;
+    options.ca_file = ca_file(retrieval, repo);
 
     HttpRouting::new(net.clone(), routing.clone(), options).map_err(|error| {
         ConfigError::Setting {
@@ -62,14 +62,19 @@ pub(super) fn http(
     })
 }
 
-/// Lets `names` use the delegated routers.
-pub(super) fn add_routers(names: &Names, online: Option<&Online>) {
+/// The path of `retrieval.ca_file`.
+pub(super) fn ca_file(retrieval: &Retrieval, repo: &Repo) -> Option<PathBuf> {
+    let file = retrieval.ca_file.as_ref()?;
+    Some(Config::new(repo.dir()).path(file, std::env::var_os("HOME")))
+}
+
+/// Lets `names` use the current delegated routers.
+pub(super) fn set_routers(names: &Names, online: Option<&Online>) {
     let routers = online
         .into_iter()
         .flat_map(|online| online.exchange.http().routers());
-    for router in routers.filter(|router| router.is_general()) {
-        names.add_router(router.clone());
-    }
+    let general = routers.filter(|router| router.is_general());
+    names.set_routers(general.map(|router| router as Arc<_>).collect());
 }
 
 /// Tells routing which members of the cluster store a CID.

@@ -2,7 +2,11 @@
 
 use std::fs::File;
 
-use super::{Config, ConfigError, Settings, address, value::Value};
+use super::{
+    Config, ConfigError, Settings, address,
+    retrieval::{AUTO, NONE},
+    value::Value,
+};
 use crate::{
     base::text_file,
     net::{Connectivity, RateLimits, WebSocketCertificate},
@@ -25,6 +29,16 @@ impl Settings {
             connectivity.profile = profile
                 .parse()
                 .map_err(|reason| ConfigError::Setting { reason })?;
+        }
+
+        let bootstrap = self.list("discovery.bootstrap");
+        if bootstrap != [AUTO] {
+            connectivity.auto_bootstrap = Some(bootstrap.iter().any(|text| text == AUTO));
+            connectivity.bootstrap = bootstrap
+                .iter()
+                .filter(|text| ![AUTO, NONE].contains(&text.as_str()))
+                .map(|text| address::peer(text))
+                .collect::<Result<_, _>>()?;
         }
 
         if let Value::List(peers) = self.get("discovery.peering") {

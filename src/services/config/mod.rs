@@ -7,6 +7,8 @@
 mod access;
 #[doc(hidden)]
 pub mod address;
+#[doc(hidden)]
+pub mod autoconf;
 mod cluster_keys;
 mod connectivity;
 #[doc(hidden)]

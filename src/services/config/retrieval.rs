@@ -2,21 +2,20 @@
 
 use std::{env, path::PathBuf};
 
-use super::{ConfigError, Settings, value::Value};
+use super::{
+    ConfigError, Settings,
+    autoconf::{self, PublicHosts},
+    value::Value,
+};
 use crate::{
     net::Connectivity,
     routing::http::{Endpoint, HttpOptions, hide_path},
 };
 
-/// The list item that stands for the network profile's default routers.
-const AUTO: &str = "auto";
+/// The list item that stands for the public network's hosts.
+pub(super) const AUTO: &str = "auto";
 /// The list item that stands for an empty list, since a setting cannot be empty.
-const NONE: &str = "none";
-/// The routers of the public network, as Kubo has them.
-const PUBLIC_ROUTERS: [&str; 2] = [
-    "https://cid.contact/routing/v1/providers",
-    "https://delegated-ipfs.dev",
-];
+pub(super) const NONE: &str = "none";
 
 /// Delegated routers, fallback gateways and deny lists, for
 /// `NodeBuilder::retrieval`.
@@ -33,6 +32,9 @@ pub struct Retrieval {
     pub ca_file: Option<PathBuf>,
     /// Folders with `*.deny` files, beside the repo's `denylists`.
     pub deny_folders: Vec<PathBuf>,
+    /// The URL of the AutoConf document that lists the public network's bootstrap peers and routers.
+    /// With `None` the node uses the built-in ones.
+    pub autoconf: Option<String>,
 }
 
 impl Default for Retrieval {
@@ -42,6 +44,7 @@ impl Default for Retrieval {
             gateways: Vec::new(),
             ca_file: None,
             deny_folders: Vec::new(),
+            autoconf: Some(autoconf::PUBLIC_URL.into()),
         }
     }
 }
@@ -61,11 +64,12 @@ fn endpoints<'a>(
     Ok(all)
 }
 
-/// Parses router URLs. `auto` expands to [`PUBLIC_ROUTERS`] on the public network only.
-pub(super) fn routers(urls: &[String], is_public: bool) -> Result<Vec<Endpoint>, String> {
-    let public = PUBLIC_ROUTERS
-        .into_iter()
-        .filter(|_| is_public && urls.iter().any(|url| url == AUTO));
+/// Parses router URLs. `auto` expands to `public`.
+pub(super) fn routers(urls: &[String], public: &[String]) -> Result<Vec<Endpoint>, String> {
+    let public = public
+        .iter()
+        .map(String::as_str)
+        .filter(|_| urls.iter().any(|url| url == AUTO));
     endpoints(
         urls.iter()
             .map(String::as_str)
@@ -91,15 +95,24 @@ pub(super) fn gateways(urls: &[String]) -> Result<Vec<Endpoint>, String> {
 
 impl Retrieval {
     #[doc(hidden)]
-    pub fn http_options(&self, connectivity: &Connectivity) -> Result<HttpOptions, ConfigError> {
-        let is_public = connectivity.profile.is_public() && connectivity.swarm_key.is_none();
+    pub fn has_auto_routers(&self) -> bool {
+        self.routers.iter().any(|url| url == AUTO)
+    }
+
+    #[doc(hidden)]
+    pub fn http_options(
+        &self,
+        connectivity: &Connectivity,
+        hosts: &PublicHosts,
+    ) -> Result<HttpOptions, ConfigError> {
+        let is_public = connectivity.is_public_network();
+        let public = if is_public { &hosts.routers[..] } else { &[] };
         let invalid = |key: &str, reason| ConfigError::Setting {
             reason: format!("retrieval.{key} {reason}"),
         };
 
         Ok(HttpOptions {
-            routers: routers(&self.routers, is_public)
-                .map_err(|reason| invalid("routers", reason))?,
+            routers: routers(&self.routers, public).map_err(|reason| invalid("routers", reason))?,
             gateways: gateways(&self.gateways).map_err(|reason| invalid("gateways", reason))?,
             ca_file: self.ca_file.clone(),
             from_dht: is_public,
@@ -125,6 +138,7 @@ impl Settings {
             gateways: self.list("retrieval.gateways"),
             ca_file: self.text("retrieval.ca_file").map(PathBuf::from),
             deny_folders: roots.map(|root| root.join("ipfs/denylists")).collect(),
+            autoconf: Some(self.get("network.autoconf").to_string()).filter(|url| url != NONE),
         }
     }
 }
@@ -155,7 +169,9 @@ mod tests {
             connectivity.profile = profile;
             connectivity.swarm_key = swarm_key;
 
-            let options = retrieval.http_options(&connectivity).unwrap();
+            let options = retrieval
+                .http_options(&connectivity, &PublicHosts::built_in())
+                .unwrap();
 
             assert_eq!(
                 (options.routers.len(), options.gateways.len()),

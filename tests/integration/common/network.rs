@@ -31,7 +31,9 @@ pub fn in_own_network(body: impl FnOnce()) -> bool {
 
     let probe = isolated().arg("true").output();
     if !probe.is_ok_and(|out| out.status.success()) {
-        loudly("SKIPPED: the default ports, since `unshare --net` or `ip` does not work here");
+        loudly(
+            "SKIPPED: a test that needs its own network, since `unshare --net` or `ip` does not work here",
+        );
         return false;
     }
 

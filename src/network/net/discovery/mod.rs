@@ -142,13 +142,11 @@ impl Discovery {
         let start = random::u64() as usize % listed.len();
         listed.rotate_left(start);
 
-        let peers = &self.peers;
         let dials = listed
             .into_iter()
             .take(MAX_DIALS)
             .map(|address| async move {
-                peers.dialer.book.trust_bootstrap(&address);
-                let error = peers.connect(address.clone()).await.err()?;
+                let error = self.dial_bootstrap_peer(address.clone()).await.err()?;
                 debug!(%address, %error, "failed to reach a bootstrap peer");
                 Some(error)
             });
@@ -158,6 +156,13 @@ impl Discovery {
         errors?
             .into_iter()
             .find(|error| !matches!(error, NetError::OwnAddress))
+    }
+
+    /// Connects to a bootstrap peer, without trusting its address after a restart.
+    #[doc(hidden)]
+    pub async fn dial_bootstrap_peer(&self, address: Multiaddr) -> Result<(), NetError> {
+        self.peers.dialer.book.trust_bootstrap(&address);
+        self.peers.connect(address).await.map(drop)
     }
 
     /// The peers that this node stays connected to, with their addresses.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use hyper::Uri;
+use hyper::{Uri, header::HeaderValue};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::{
     client::legacy::connect::{Connected, Connection, HttpConnector, proxy::Tunnel},
@@ -25,7 +25,7 @@ use tokio::{
 };
 use tower::{BoxError, Service, ServiceExt, service_fn, util::BoxCloneSyncService};
 
-use super::{ClientOptions, trust};
+use super::{ClientOptions, IpFilter, proxy::EnvironmentProxy, trust};
 use crate::{
     base::{platform, spawn_blocking},
     web::{WebError, error::root_cause},
@@ -34,6 +34,9 @@ use crate::{
 /// Maximum concurrent DNS lookups. Each blocks a thread until the name server answers, even after
 /// its request has timed out.
 const MAX_LOOKUPS: usize = 16;
+/// The time limit for resolving a host that a proxy will dial. Such networks often have no DNS for
+/// outside names.
+const PROXIED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -61,6 +64,7 @@ impl Connector {
         let timeout = options.connect_timeout;
 
         let dialer = Arc::new(Dialer {
+            https_proxy: EnvironmentProxy::read().filter(|_| options.uses_https_proxy),
             options,
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
         });
@@ -99,13 +103,25 @@ impl Service<Uri> for Connector {
 /// Opens [`Plain`] connections, directly or through the proxy.
 struct Dialer {
     options: ClientOptions,
+    https_proxy: Option<EnvironmentProxy>,
     lookups: Arc<Semaphore>,
 }
 
+/// A proxy that tunnels one connection.
+struct Proxy {
+    uri: Uri,
+    authorization: Option<HeaderValue>,
+    /// The filter for the proxy's own address.
+    filter: Option<IpFilter>,
+}
+
+const BLOCKED: &str = "blocked by the address filter";
+
 impl Dialer {
     async fn dial(self: Arc<Self>, uri: Uri) -> Result<Plain, BoxError> {
-        let Some(proxy) = self.options.proxy.clone() else {
-            return self.dial_directly(uri).await;
+        let Some(proxy) = self.proxy_for(&uri).await? else {
+            let filter = self.options.filter.clone();
+            return self.dial_directly(uri, filter).await;
         };
 
         // Without a port the tunnel would use 443 for plain HTTP too.
@@ -117,32 +133,69 @@ impl Dialer {
         let port = uri.port_u16().unwrap_or(default_port);
         let target: Uri = format!("{}:{port}", uri.host().unwrap_or_default()).parse()?;
 
-        let tunnel = self.tunnel(proxy.clone(), target).await;
-        tunnel.map_err(|reason| format!("the proxy {proxy} failed: {reason}").into())
+        let name = proxy.uri.clone();
+        let tunnel = self.tunnel(proxy, target).await;
+        tunnel.map_err(|reason| format!("the proxy {name} failed: {reason}").into())
+    }
+
+    /// The proxy through which `uri` is reached, if any.
+    async fn proxy_for(&self, uri: &Uri) -> Result<Option<Proxy>, BoxError> {
+        if let Some(proxy) = self.options.proxy.clone() {
+            return Ok(Some(Proxy {
+                uri: proxy,
+                authorization: None,
+                filter: self.options.filter.clone(),
+            }));
+        }
+
+        let route = self.https_proxy.as_ref().map(|proxy| proxy.route(uri));
+        let Some(proxy) = route.transpose()?.flatten() else {
+            return Ok(None);
+        };
+
+        // The proxy chooses among the host's addresses, so all of them have to be allowed.
+        if let Some(allows) = &self.options.filter {
+            let lookup = self.resolve(uri.host().unwrap_or_default());
+            let found = tokio::time::timeout(PROXIED_LOOKUP_TIMEOUT, lookup).await;
+            let mut addresses = found.into_iter().flatten().flatten();
+            if !addresses.all(|address| allows(address.ip().to_canonical())) {
+                return Err(BLOCKED.into());
+            }
+        }
+        Ok(Some(Proxy {
+            uri: proxy.uri().clone(),
+            authorization: proxy.basic_auth().cloned(),
+            filter: None,
+        }))
     }
 
     fn tunnel(
         self: Arc<Self>,
-        proxy: Uri,
+        proxy: Proxy,
         target: Uri,
     ) -> BoxFuture<'static, Result<Plain, String>> {
-        let tunnel = Tunnel::new(
-            proxy,
-            service_fn(move |uri| self.clone().dial_directly(uri)),
-        );
+        let dial = move |uri| self.clone().dial_directly(uri, proxy.filter.clone());
+        let mut tunnel = Tunnel::new(proxy.uri, service_fn(dial));
+        if let Some(authorization) = proxy.authorization {
+            tunnel = tunnel.with_auth(authorization);
+        }
         Box::pin(tunnel.map_err(|error| root_cause(&error)).oneshot(target))
     }
 
-    async fn dial_directly(self: Arc<Self>, uri: Uri) -> Result<Plain, BoxError> {
+    async fn dial_directly(
+        self: Arc<Self>,
+        uri: Uri,
+        filter: Option<IpFilter>,
+    ) -> Result<Plain, BoxError> {
         if let Some(path) = &self.options.unix_socket {
             return Ok(TokioIo::new(Box::new(UnixStream::connect(path).await?)));
         }
 
         let mut addresses = self.resolve(uri.host().unwrap_or_default()).await?;
-        if let Some(allows) = &self.options.filter {
+        if let Some(allows) = filter {
             addresses.retain(|address| allows(address.ip().to_canonical()));
             if addresses.is_empty() {
-                return Err("blocked by the address filter".into());
+                return Err(BLOCKED.into());
             }
         }
 

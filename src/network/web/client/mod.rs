@@ -1,8 +1,9 @@
 //! A pooled client for HTTP/1 and HTTP/2, with or without TLS.
 //!
-//! It follows no redirect, and ignores the environment's proxy.
+//! It follows no redirect, and uses the environment's proxy only if its options say so.
 
 mod connector;
+mod proxy;
 mod trust;
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -38,6 +39,9 @@ pub struct ClientOptions {
     /// Tunnels each connection through this HTTP proxy. The filter then sees only the proxy's
     /// address.
     pub proxy: Option<hyper::Uri>,
+    /// Without `proxy`, tunnels HTTPS through the proxy in `HTTPS_PROXY`. The filter then sees a
+    /// host's addresses if this machine can resolve its name.
+    pub uses_https_proxy: bool,
     /// Time limit for DNS, TCP and TLS together.
     pub connect_timeout: Duration,
     /// Ends a TCP connection whose other end acknowledges nothing for this long. It also ends one
@@ -52,6 +56,7 @@ impl Default for ClientOptions {
             filter: None,
             unix_socket: None,
             proxy: None,
+            uses_https_proxy: false,
             connect_timeout: Duration::from_secs(5),
             dead_after: None,
         }

@@ -101,7 +101,7 @@ impl Inner {
     /// Turns to the routers and the gateways for sessions whose blocks no peer offers.
     pub(super) fn fall_back(self: &Arc<Self>) {
         let options = self.http.routing.options();
-        let has_routers = !options.routers.is_empty();
+        let has_routers = !self.http.routing.routers().is_empty();
         let has_gateways = !options.gateways.is_empty();
         if !has_routers && !has_gateways {
             return;

@@ -17,10 +17,10 @@ use crate::{
 
 impl HttpRouting {
     /// The routers to which the peer filter lets this node reveal `cid`.
-    fn routers_for(&self, cid: &Cid) -> impl Iterator<Item = &Arc<Router>> {
+    fn routers_for(&self, cid: &Cid) -> impl Iterator<Item = Arc<Router>> {
         let key = cid.hash().to_bytes();
         self.routers()
-            .iter()
+            .into_iter()
             .filter(move |router| self.0.net.filter().may_search(&router.endpoint.id(), &key))
     }
 

@@ -85,7 +85,8 @@ struct Inner {
     net: Net,
     routing: Routing,
     options: HttpOptions,
-    routers: Vec<Arc<Router>>,
+    /// These replace the routers of `options`.
+    routers: Mutex<Vec<Arc<Router>>>,
     /// The client for configured services.
     trusted: Client,
     /// The client for providers' URLs. It has its own pool, so that it never reuses a connection
@@ -103,39 +104,54 @@ impl HttpRouting {
             Client::new(ClientOptions {
                 ca_file: options.ca_file.clone(),
                 filter: Some(filter),
+                uses_https_proxy: true,
                 ..Default::default()
             })
         };
         let trusted = client(true)?;
         let untrusted = client(false)?;
 
-        let router = |endpoint: &Endpoint| {
-            Arc::new(Router::new(
-                endpoint.clone(),
-                trusted.clone(),
-                routing.clone(),
-            ))
-        };
-        let routers = options.routers.iter().map(router).collect();
-        let providers = Mutex::new(LruCache::new(MAX_REMEMBERED));
-
-        Ok(HttpRouting(Arc::new(Inner {
+        let routers = options.routers.clone();
+        let http = HttpRouting(Arc::new(Inner {
             net,
             routing,
             options,
-            routers,
+            routers: Mutex::default(),
             trusted,
             untrusted,
-            providers,
-        })))
+            providers: Mutex::new(LruCache::new(MAX_REMEMBERED)),
+        }));
+        http.set_routers(routers);
+        Ok(http)
     }
 
+    /// Replaces the routers. One that stays keeps its state.
+    pub fn set_routers(&self, endpoints: Vec<Endpoint>) {
+        let Inner {
+            trusted, routing, ..
+        } = &*self.0;
+        let mut routers = self.0.routers.lock();
+        let router = |endpoint: Endpoint| {
+            let known = routers.iter().find(|router| router.endpoint == endpoint);
+            let new = || {
+                Arc::new(Router::new(
+                    endpoint.clone(),
+                    trusted.clone(),
+                    routing.clone(),
+                ))
+            };
+            known.cloned().unwrap_or_else(new)
+        };
+        *routers = endpoints.into_iter().map(router).collect();
+    }
+
+    /// The options with which the node started.
     pub fn options(&self) -> &HttpOptions {
         &self.0.options
     }
 
-    pub fn routers(&self) -> &[Arc<Router>] {
-        &self.0.routers
+    pub fn routers(&self) -> Vec<Arc<Router>> {
+        self.0.routers.lock().clone()
     }
 
     /// The routers, then the gateways.
@@ -146,11 +162,10 @@ impl HttpRouting {
                 endpoint: endpoint.clone(),
             }
         };
-        let HttpOptions {
-            routers, gateways, ..
-        } = self.options();
-        routers
+        let gateways = &self.options().gateways;
+        self.routers()
             .iter()
+            .map(|router| &router.endpoint)
             .map(service_of(ServiceKind::Router))
             .chain(gateways.iter().map(service_of(ServiceKind::Gateway)))
             .collect()

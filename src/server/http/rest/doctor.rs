@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use axum::{Json, extract::State};
-use futures::future::join_all;
+use futures::{future::join_all, join};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::public_hosts;
 use crate::{
     base::{Multiaddr, time, units::plural},
     cluster::model::ClusterError,
@@ -33,7 +34,7 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`,
+    /// `peers`, `dht`, `reachability`, `peering`, `autoconf`, `bootstrap`, `router`, `gateway`, `denylist`, `tier`,
     /// `cluster`, `privacy` or `handler`
     pub about: String,
     /// Whether the check passed
@@ -83,11 +84,14 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
         )
     }));
 
+    // The document may replace the bootstrap peers and the routers, so it is read first.
+    findings.extend(public_hosts::check_autoconf(&node).await);
     let services = online.exchange.http().services();
     let checks = services
         .into_iter()
         .map(|service| check_service(online, service));
-    findings.extend(join_all(checks).await);
+    let (bootstrap, services) = join!(public_hosts::check_bootstrap(online), join_all(checks));
+    findings.extend(bootstrap.into_iter().chain(services));
 
     findings.extend(node.deny_list().files().iter().map(deny_list));
     findings.extend(check_cluster(&node, online).await);

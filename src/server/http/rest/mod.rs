@@ -31,6 +31,7 @@ pub mod pin_undo;
 pub mod plugins;
 mod privacy;
 pub mod process;
+mod public_hosts;
 pub mod registry;
 pub mod rekey;
 pub mod repo;

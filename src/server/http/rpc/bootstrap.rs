@@ -11,7 +11,7 @@ use super::{form::Args, swarm::peer_in};
 use crate::{
     base::{Multiaddr, heavy, id_text},
     http::HttpError,
-    node::{Node, public_bootstrap_peers},
+    node::Node,
 };
 
 /// Kubo's keywords for its default peers.
@@ -43,18 +43,23 @@ pub async fn add(
     Args(params): Args,
 ) -> Result<Json<BootstrapReply>, HttpError> {
     params.arg("peer")?;
-    let added = params
-        .parse_args(|text| parse(std::iter::once(text)))
-        .await?
-        .concat();
+
+    let mut added = Vec::new();
+    for text in params.args() {
+        heavy::step(text.len()).await;
+        added.extend(parse(&node, std::iter::once(text))?);
+    }
     append(&node, added).await
 }
 
-pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Multiaddr>, HttpError> {
+pub(super) fn parse<'a>(
+    node: &Node,
+    texts: impl Iterator<Item = &'a str>,
+) -> Result<Vec<Multiaddr>, HttpError> {
     let mut added = Vec::new();
     for text in texts {
         if DEFAULT_KEYWORDS.contains(&text) {
-            added.extend(public_bootstrap_peers());
+            added.extend(node.auto_bootstrap_peers());
             continue;
         }
 
@@ -81,7 +86,7 @@ async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapRepl
 
 /// Adds the public network's bootstrap peers.
 pub async fn add_default(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
-    append(&node, public_bootstrap_peers()).await
+    append(&node, node.auto_bootstrap_peers()).await
 }
 
 /// Removes peers: addresses, or `/p2p/PEER` for all addresses of one.

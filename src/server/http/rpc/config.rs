@@ -172,7 +172,7 @@ async fn config(State(node): State<Node>, params: Params) -> Result<Json<ConfigF
         let peers: Option<Vec<String>> = serde_json::from_value(value.clone()).map_err(|_| {
             HttpError::invalid("Bootstrap takes a list of multiaddresses, with `--json`")
         })?;
-        let peers = super::bootstrap::parse(peers.iter().flatten().map(String::as_str))?;
+        let peers = super::bootstrap::parse(&node, peers.iter().flatten().map(String::as_str))?;
         node.change_bootstrap_peers(move |all| *all = peers).await?;
         return Ok(Json(ConfigField {
             key,

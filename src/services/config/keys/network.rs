@@ -9,6 +9,11 @@ use crate::{
     net::{AddressFilter, Profile},
 };
 
+use crate::config::{
+    autoconf,
+    retrieval::{AUTO, NONE},
+};
+
 pub(super) const KEYS: &[Key] = &[
     Key::new(
         "network.profile",
@@ -58,6 +63,30 @@ pub(super) const KEYS: &[Key] = &[
         "IPFS_KIT_NETWORK_PEER_DOWNLOAD",
         "maximum bytes of content per second received from each peer; 0 means no limit",
     ),
+    Key::new(
+        "network.autoconf",
+        "IPFS_KIT_NETWORK_AUTOCONF",
+        Shape::Text("a URL, or none"),
+        "AutoConf document with the public network's bootstrap peers and routers, which `auto` \
+         stands for; with `none` the node uses the built-in ones",
+    )
+    .default(|| Value::Text(autoconf::PUBLIC_URL.into()))
+    .check(|value| autoconf::check_url(&value.to_string())),
+    Key::new(
+        "discovery.bootstrap",
+        "IPFS_KIT_DISCOVERY_BOOTSTRAP",
+        Shape::List("multiaddresses that end in /p2p/PEER, auto or none"),
+        "peers that the node dials first to find others; `auto` means the public ones, unless the \
+         profile is `local` or there is a swarm key. A list made by `bootstrap add` or \
+         `bootstrap rm` takes precedence",
+    )
+    .default(|| Value::List(vec![AUTO.into()]))
+    .check(|value| {
+        list(value)?
+            .iter()
+            .filter(|text| ![AUTO, NONE].contains(&text.as_str()))
+            .try_for_each(|text| address::with_peer(text).map(drop).map_err(unusable))
+    }),
     Key::new(
         "discovery.peering",
         "IPFS_KIT_DISCOVERY_PEERING",

@@ -15,7 +15,7 @@ pub(super) const KEYS: &[Key] = &[
          public ones, unless the profile is `local` or there is a swarm key",
     )
     .default(|| Value::List(Retrieval::default().routers))
-    .check(|value| retrieval::routers(list(value)?, false).map(drop)),
+    .check(|value| retrieval::routers(list(value)?, &[]).map(drop)),
     Key::new(
         "retrieval.gateways",
         "IPFS_KIT_RETRIEVAL_GATEWAYS",
@@ -28,8 +28,8 @@ pub(super) const KEYS: &[Key] = &[
         "retrieval.ca_file",
         "IPFS_KIT_RETRIEVAL_CA_FILE",
         Shape::Text("a path, relative to the repo"),
-        "PEM file with certificates to trust for routers, gateways and HTTP providers, in \
-         addition to the system's",
+        "PEM file with certificates to trust for routers, gateways, HTTP providers and \
+         `network.autoconf`, in addition to the system's",
     )
     .unset("none"),
 ];

@@ -41,7 +41,10 @@ impl Services {
 
     /// All services, sorted by name.
     pub fn all(&self) -> Result<Vec<Remote>, PinningError> {
-        let http = Client::new(ClientOptions::default())?;
+        let http = Client::new(ClientOptions {
+            uses_https_proxy: true,
+            ..ClientOptions::default()
+        })?;
         let remote = |(name, Service { endpoint, key })| Remote {
             name,
             endpoint,
