@@ -7,7 +7,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::{Subject, flat_names, help, schema};
+use super::{Subject, flat_names, help, schema, vocabulary};
 use crate::{
     config::{RoleChoice, duration, settings::FILE_VARIABLE},
     dag::cids::CidText,
@@ -25,7 +25,8 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
     name = "ipfs-kit",
     version,
     propagate_version = false,
-    max_term_width = 110
+    max_term_width = 110,
+    mut_subcommands = vocabulary::with_synonyms
 )]
 #[command(after_help = "Examples:
   ipfs-kit demo                      a whole cluster on this machine, explained step by step
@@ -37,10 +38,11 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
   ipfs-kit task submit word-count CID --wait
 
 Help for a command, with examples: ipfs-kit COMMAND --help
-Environment: IPFS_KIT_PATH (--repo), IPFS_KIT_CONFIG (--config), IPFS_KIT_API_URL (--api-url), \
-IPFS_KIT_API_TOKEN, IPFS_KIT_API_TOKEN_FILE (--api-token-file), IPFS_KIT_API_CA_FILE \
-(--api-ca-file), IPFS_KIT_FORMAT (--format), IPFS_KIT_TIMEOUT (--timeout), IPFS_KIT_ROLE \
-(--role), and one for every setting: see `ipfs-kit config show`.")]
+
+Environment variables:
+  IPFS_KIT_PATH, IPFS_KIT_CONFIG, IPFS_KIT_FORMAT, IPFS_KIT_TIMEOUT and IPFS_KIT_ROLE
+  IPFS_KIT_API_URL, IPFS_KIT_API_TOKEN, IPFS_KIT_API_TOKEN_FILE and IPFS_KIT_API_CA_FILE
+  one for every setting, which `ipfs-kit config show` lists")]
 pub struct Cli {
     #[command(flatten)]
     pub common: Common,
@@ -57,8 +59,8 @@ impl Cli {
         }
 
         // Parse again with the help texts, because the error may be a request for help.
-        let matches = help::by_subject(Cli::command()).try_get_matches_from(words);
-        let strict_error = match matches.and_then(|found| Cli::from_arg_matches(&found)) {
+        let matches = help::arrange(Cli::command()).try_get_matches_from(words);
+        let mut strict_error = match matches.and_then(|found| Cli::from_arg_matches(&found)) {
             Ok(cli) => return cli,
             Err(error) => error,
         };
@@ -89,7 +91,14 @@ impl Cli {
             strict_error.exit()
         }
 
-        let again = with_flag_values(Cli::command()).try_get_matches_from(words);
+        if let Some(ContextValue::String(flag)) = strict_error.get(ContextKind::InvalidArg)
+            && let Some(tip) = vocabulary::tip(flag)
+        {
+            let tips = ContextValue::StyledStrs(vec![tip.into()]);
+            strict_error.insert(ContextKind::Suggested, tips);
+        }
+
+        let again = with_flag_values(help::arrange(Cli::command())).try_get_matches_from(words);
         match again.and_then(|found| Cli::from_arg_matches(&found)) {
             Ok(cli) => cli,
             Err(error) if error.kind() != strict_error.kind() => error.exit(),

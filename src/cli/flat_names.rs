@@ -1,13 +1,14 @@
-//! Hyphenated aliases of cluster commands, such as `cluster-pin`. They are expanded outside clap,
+//! Aliases that stand for other words, such as `cluster-pin`. They are expanded outside clap,
 //! whose shell completions for `cluster-pin` and `cluster pin` would be one function.
 
 use std::ffi::OsString;
 
 /// Each alias and the commands that it may stand for. The first command that accepts the arguments
 /// is used.
-const ALIASES: [(&str, &[&[&str]]); 4] = [
+const ALIASES: [(&str, &[&[&str]]); 5] = [
     ("cluster-pin", &[&["cluster", "pin", "add"]]),
     ("cluster-add", &[&["add", "--cluster"]]),
+    ("cluster add", &[&["add", "--cluster"]]),
     (
         "cluster-status",
         &[&["cluster", "pin", "status"], &["cluster", "status"]],
@@ -15,18 +16,21 @@ const ALIASES: [(&str, &[&[&str]]); 4] = [
     ("cluster-peers", &[&["cluster", "peers"]]),
 ];
 
-/// The command lines that `words` may stand for; empty unless its command `name` is an alias.
+/// The command lines that `words` may stand for; empty unless its unknown command `name` ends an
+/// alias.
 pub fn expansions(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
-    let Some((_, commands)) = ALIASES.iter().find(|(alias, _)| *alias == name) else {
-        return Vec::new();
-    };
-    let Some(index) = words.iter().position(|word| word == name) else {
+    let found = ALIASES.iter().find_map(|(alias, commands)| {
+        let alias = Vec::from_iter(alias.split(' '));
+        let index = words.windows(alias.len()).position(|part| part == alias)?;
+        (alias.last() == Some(&name)).then_some((index, alias.len(), commands))
+    });
+    let Some((index, length, commands)) = found else {
         return Vec::new();
     };
 
     let line = |command: &&[&str]| {
         let before = &words[..index];
-        let after = &words[index + 1..];
+        let after = &words[index + length..];
         before
             .iter()
             .cloned()

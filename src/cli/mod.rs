@@ -3,7 +3,7 @@
 //! Invariants: results go to standard output and everything else to standard error; the exit code
 //! is 0 only when everything is done; with `--format json` a command prints one object whose keys
 //! do not change. The struct that a command gives to [`output::Context::show`] is its JSON, YAML
-//! and table, and lists its keys in `--help` ([`schema`]). Commands call a node through
+//! and table, and lists its keys in `ipfs-kit help COMMAND` ([`schema`]). Commands call a node through
 //! `http::client`; without a daemon, those that need no network open the repo in this process
 //! ([`reach`]). Start with [`main`].
 
@@ -13,6 +13,7 @@ mod compat;
 mod content;
 mod flat_names;
 mod help;
+mod missing_repo;
 mod names;
 mod network;
 mod node;
@@ -23,6 +24,7 @@ mod schema;
 mod several;
 mod tasks;
 mod upload;
+mod vocabulary;
 
 use std::{process::ExitCode, time::Duration};
 

@@ -3,7 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::output::{self, Context, Failure, waiting::Watch};
+use tempfile::TempDir;
+
+use super::{
+    missing_repo,
+    output::{self, Context, Failure, waiting::Watch},
+};
 use crate::{
     config::{repo, service},
     http::{
@@ -21,11 +26,16 @@ const CA_FILE_VARIABLE: &str = "IPFS_KIT_API_CA_FILE";
 /// The access to a node that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// The repo, through the daemon when one runs.
+    /// The repo, through the daemon when one runs. The command checks or changes what is there, or
+    /// uses the node's identity, so it fails if a repo that the user has named is missing.
     Repo,
+    /// Like `Repo`, only to read. A missing repo reads as an empty one.
+    Read,
+    /// Like `Repo`, to store something. A missing repo is created.
+    Write,
     /// The network, which only a daemon has.
     Daemon,
-    /// Like `Repo`, with the task handlers loaded. A missing repo is created.
+    /// Like `Write`, with the task handlers loaded.
     Handlers,
 }
 
@@ -35,6 +45,8 @@ pub struct NodeAccess {
     opened: Option<Node>,
     /// Shows what the command waits for.
     _watch: Option<Watch>,
+    /// The folder of an empty repo that stands in for a missing one.
+    _stand_in: Option<TempDir>,
 }
 
 impl NodeAccess {
@@ -50,6 +62,7 @@ impl NodeAccess {
             client,
             opened: None,
             _watch: watch,
+            _stand_in: None,
         }
     }
 
@@ -118,12 +131,15 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         return Ok(NodeAccess::remote(client, context));
     }
 
-    if need != Need::Repo && folder == Path::new(service::REPO) {
+    // The service creates its repo itself, as its own user.
+    let is_missing = missing_repo::is_missing(&folder);
+    let needs_service = is_missing || matches!(need, Need::Daemon | Need::Handlers);
+    if needs_service && folder == Path::new(service::REPO) {
         return Err(Failure::new(
             "the service is not running; start it with `sudo systemctl start ipfs-kit`",
         ));
     }
-    if need == Need::Daemon || !folder.is_dir() {
+    if need == Need::Daemon || is_missing {
         context.note_service();
     }
     if need == Need::Daemon {
@@ -134,15 +150,12 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         )));
     }
 
-    if need == Need::Handlers && !folder.exists() {
-        context.note(&format!(
-            "note: creating the repo {}, which keeps the results of jobs",
-            folder.display()
-        ));
+    let stand_in = if is_missing {
+        missing_repo::prepare(context, need, &folder)?
     } else {
-        require_repo(&folder)?;
-    }
-    open_in_process(context, need, folder).await
+        None
+    };
+    open_in_process(context, need, folder, stand_in).await
 }
 
 /// Whether an HTTP URL has a path other than the `/api/v0` that Kubo's clients are given.
@@ -154,12 +167,16 @@ fn has_path_prefix(url: &str) -> bool {
         .is_some_and(|(_, path)| !matches!(path.trim_end_matches('/'), "" | "api/v0"))
 }
 
-/// Starts an offline node on the repo in `folder`.
+/// Starts an offline node on the repo in `folder`, or on its stand-in.
 async fn open_in_process(
     context: &Context,
     need: Need,
     folder: PathBuf,
+    stand_in: Option<TempDir>,
 ) -> Result<NodeAccess, Failure> {
+    let folder = stand_in
+        .as_ref()
+        .map_or(folder, |empty| empty.path().into());
     info!(repo = %folder.display(), "no daemon is running; opening the repo in this process");
 
     let settings = context.settings()?;
@@ -170,7 +187,8 @@ async fn open_in_process(
         .config(config)
         .connectivity(connectivity)
         .names(settings.names()?);
-    if need == Need::Handlers {
+    // Without handlers, a node has no list of jobs to read.
+    if need == Need::Handlers || stand_in.is_some() {
         builder = builder.task_programs(Programs::new(settings, context.search(), folder)?);
     }
     let opened = builder
@@ -184,6 +202,7 @@ async fn open_in_process(
         client: with_global_options(Client::in_process(opened.clone()), context),
         opened: Some(opened),
         _watch: None,
+        _stand_in: stand_in,
     })
 }
 
@@ -254,16 +273,4 @@ async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
     };
     let Ok(client) = client else { return Ok(None) };
     Ok(client.serves(folder).await.then_some(client))
-}
-
-/// Fails if the repo's folder does not exist, because opening the repo would create it.
-pub fn require_repo(folder: &Path) -> Result<(), Failure> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    Err(Failure::new(format!(
-        "there is no repo at {0}; create one with `ipfs-kit --repo {0} init`, or pass another \
-         folder with `--repo`",
-        folder.display()
-    )))
 }

@@ -1,13 +1,13 @@
-//! The JSON keys of a command's output type, as its `--help` and `docs/reference/json.md` list
-//! them. The test below writes that page.
+//! The JSON keys of a command's output type, as `ipfs-kit help COMMAND` and
+//! `docs/reference/json.md` list them. The test below writes that page.
 
 use std::{cell::Cell, fmt::Write};
 
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::Value;
 
-/// Maximum length of a line in `--help`; clap wraps longer ones without their indentation.
-const MAX_LINE_WIDTH: usize = 108;
+/// Precedes the keys in a command's help.
+pub const HEADING: &str = "\n\nJSON keys:\n";
 
 thread_local! {
     /// Whether [`json_help`] lists the keys.
@@ -21,8 +21,8 @@ struct Key {
     about: String,
 }
 
-/// The end of a command's `--help`: the JSON keys of its output type `T`, described by the doc
-/// comments of its fields, then `text` with examples.
+/// The end of a command's help: `text` with examples, then the JSON keys of its output type `T`,
+/// described by the doc comments of its fields.
 pub fn json_help<T: JsonSchema>(text: &str) -> String {
     if !LISTS_KEYS.get() {
         return String::new();
@@ -37,7 +37,7 @@ pub fn json_help<T: JsonSchema>(text: &str) -> String {
             .into_root_schema_for::<T>()
             .to_value(),
     );
-    format!("JSON:\n{keys}\n{text}")
+    format!("{text}{HEADING}{keys}")
 }
 
 /// Runs `parse` with [`json_help`] turned off. clap builds the help of all commands before it
@@ -53,27 +53,11 @@ fn format_keys(schema: &Value) -> String {
     let mut keys = Vec::new();
     flatten(schema, "", &mut keys);
 
-    let width = |of: fn(&Key) -> &String| {
-        keys.iter()
-            .map(|key| of(key).chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let paths = width(|key| &key.path);
-    let types = width(|key| &key.types);
-
+    // A description has its own line, because clap wraps it to that line's indentation.
     let mut out = String::new();
-    for key in &keys {
-        let mut line = format!("  {:paths$}  {:types$} ", key.path, key.types);
-        let indent = line.chars().count();
-        for word in key.about.split_whitespace() {
-            if line.chars().count() + word.chars().count() >= MAX_LINE_WIDTH {
-                let _ = writeln!(out, "{line}");
-                line = " ".repeat(indent);
-            }
-            let _ = write!(line, " {word}");
-        }
-        let _ = writeln!(out, "{line}");
+    for Key { path, types, about } in keys {
+        let about = Vec::from_iter(about.split_whitespace()).join(" ");
+        let _ = writeln!(out, "  {path}: {types}\n          {about}");
     }
     out
 }
@@ -151,7 +135,7 @@ mod tests {
 
     use clap::{Command, CommandFactory};
 
-    use super::super::args::Cli;
+    use super::{super::args::Cli, HEADING};
 
     /// The test writes everything below this line of the page.
     const MARK: &str = "<!-- UPDATE_DOCS=1 cargo test --lib json_page writes what follows -->\n";
@@ -161,7 +145,7 @@ mod tests {
         let below = || {
             command
                 .get_subcommands()
-                .filter(|sub| sub.get_name() != "help" && !sub.is_hide_set())
+                .filter(|sub| sub.get_name() != "help")
         };
         if below().next().is_none() || command.is_args_conflicts_with_subcommands_set() {
             out.push((
@@ -178,23 +162,12 @@ mod tests {
 
     /// The keys in a command's help as a table; `None` for a command that prints no JSON.
     fn table(help: &str) -> Option<String> {
-        let mut rows = Vec::<String>::new();
-        for line in help
-            .strip_prefix("JSON:\n")?
-            .lines()
-            .take_while(|line| !line.is_empty())
-        {
-            let cells: Vec<_> = line
-                .split("  ")
-                .map(str::trim)
-                .filter(|cell| !cell.is_empty())
-                .collect();
-            match (cells.as_slice(), rows.last_mut()) {
-                ([path, types, about], _) => rows.push(format!("| `{path}` | {types} | {about}")),
-                ([more], Some(row)) => row.extend([" ", more]),
-                _ => panic!("a key has a type and a description: {line:?}"),
-            }
-        }
+        let lines = Vec::from_iter(help.split_once(HEADING)?.1.lines().map(str::trim));
+        let rows = Vec::from_iter(lines.chunks(2).map(|key| {
+            let (path, types) = key[0].split_once(": ").unwrap();
+            assert!(!key[1].is_empty(), "the key {path} has no description");
+            format!("| `{path}` | {types} | {}", key[1])
+        }));
 
         Some(format!(
             "| key | type | value |\n|---|---|---|\n{} |\n",

@@ -13,7 +13,7 @@ pub const MAX_CONCURRENT: usize = 4;
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub struct Parallel {
     /// Accepted without effect: several arguments are always processed in parallel
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub parallel: bool,
 }
 

@@ -214,8 +214,8 @@ fn directories_round_trip() {
 fn invalid_input_returns_a_specific_error() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
-    let missing = fails(&repo, &["list-pins"]);
-    assert!(missing.contains("init"), "{missing}");
+    let missing = fails(&repo, &["pin", "verify"]);
+    assert!(missing.contains("there is no repo at"), "{missing}");
 
     json(&repo, &["init"]);
     for args in [

@@ -9,7 +9,7 @@ use std::{
     sync::Mutex,
 };
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, loudly};
+use crate::common::{Cluster, Daemon, Start, all_commands, binary, eventually, loudly};
 use regex::{Captures, Regex};
 
 /// Run by other tests: the demo starts six daemons, and the examples here share a cluster that must
@@ -38,7 +38,7 @@ const ELSEWHERE: &[&str] = &[
     "cluster ok-to-stop",
     "cluster drain",
     "cluster undrain",
-    "cluster remove",
+    "cluster rm",
     "cluster set-role",
     "cluster transfer-leader",
     "cluster leave",
@@ -59,6 +59,9 @@ const ELSEWHERE: &[&str] = &[
     "meta locations",
     "meta sync",
 ];
+
+/// The most lines of a `--help`, at a width of 100 columns.
+const MAX_HELP_LINES: usize = 55;
 
 /// What `--help` of a command shows.
 struct Page {
@@ -97,22 +100,12 @@ fn section<'a>(text: &'a str, title: &str) -> Vec<&'a str> {
 /// All pages, the root's first.
 fn pages() -> Vec<Page> {
     let mut pages = Vec::new();
-    let mut open = vec![Vec::new()];
-    while let Some(command) = open.pop() {
+    let root = (String::new(), ipfs_kit::cli::commands());
+    for (words, entry) in [root].into_iter().chain(all_commands()) {
+        let command = Vec::from_iter(words.split_whitespace().map(str::to_owned));
         let text = help(&command);
-        let titles = text.lines().filter(|line| line.ends_with("Commands:"));
-        let names = titles
-            .flat_map(|title| section(&text, title))
-            .filter(|line| !line.starts_with(' '));
-        let below: Vec<String> = names
-            .map(|line| line.split(' ').next().unwrap().to_owned())
-            .collect();
-        let below: Vec<String> = below.into_iter().filter(|name| name != "help").collect();
-        open.extend(
-            below
-                .iter()
-                .map(|name| [command.as_slice(), std::slice::from_ref(name)].concat()),
-        );
+        let shown = entry.get_subcommands().filter(|below| !below.is_hide_set());
+        let below = Vec::from_iter(shown.map(|below| below.get_name().to_owned()));
         let examples = section(&text, "Examples:")
             .into_iter()
             .filter(|line| line.contains("ipfs-kit"));
@@ -562,6 +555,38 @@ fn every_form_of_the_top_level_help_leads_with_the_common_commands() {
             12,
             "{args:?}: {text}"
         );
+    }
+}
+
+#[test]
+fn the_help_of_every_command_fits_on_a_screen_and_names_the_full_help() {
+    let mut long = Vec::new();
+    let all = all_commands().into_iter().map(|(words, _)| words);
+    for words in all.chain([String::new()]) {
+        let text = help(&Vec::from_iter(words.split_whitespace().map(str::to_owned)));
+        let full_help = format!("ipfs-kit help {words}");
+        assert!(text.trim_end().ends_with(full_help.trim_end()), "{text}");
+        assert!(!text.contains("--api-ca-file <"), "{text}");
+
+        let lines = text.lines().count();
+        if lines > MAX_HELP_LINES {
+            long.push((words, lines));
+        }
+    }
+    assert!(
+        long.is_empty(),
+        "mark rare options with `hide_short_help`: {long:?}"
+    );
+}
+
+#[test]
+fn the_full_help_has_the_rare_options_the_global_ones_and_the_json_keys() {
+    let summary = help(&["add".into()]);
+    let full = crate::common::stdout_of(binary().args(["help", "add"]).output().unwrap());
+
+    for part in ["--max-hamt-fanout <", "--api-url <", "  cid: text"] {
+        assert!(full.contains(part), "{part}: {full}");
+        assert!(!summary.contains(part), "{part}: {summary}");
     }
 }
 

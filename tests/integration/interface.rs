@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{ABSENT, Daemon, FORM, JSON, Start, binary, form, http, http_bytes};
+use crate::common::{
+    ABSENT, Daemon, FORM, JSON, Start, binary, form, http, http_bytes, shown_name,
+};
 use crate::released::{RELEASES, fixture};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -69,7 +71,10 @@ fn refused(command: &str, words: &[String]) -> Option<String> {
         .output()
         .unwrap();
 
-    let usage = format!("Usage: ipfs-kit {}", command.trim_start_matches("ipfs "));
+    let usage = format!(
+        "Usage: ipfs-kit {}",
+        shown_name(command.trim_start_matches("ipfs "))
+    );
     let shown = out.status.success() && String::from_utf8_lossy(&out.stdout).contains(&usage);
     (!shown).then(|| {
         format!(
@@ -135,7 +140,7 @@ fn aliases_lead_to_the_same_commands() {
             .unwrap();
         let help = String::from_utf8_lossy(&out.stdout);
         assert!(
-            help.contains(&format!("Usage: ipfs-kit {command}")),
+            help.contains(&format!("Usage: ipfs-kit {}", shown_name(&command))),
             "`{alias}` is no longer `{command}`: {out:?}"
         );
     }
@@ -224,6 +229,7 @@ fn json_keys_and_their_types_are_what_they_were() {
 
     let mut failed = Vec::new();
     for (command, keys) in &released().json {
+        let command = shown_name(command);
         let heading =
             |line: &&str| line.starts_with("## ") && line.contains(&format!("`{command}`"));
         let below = page

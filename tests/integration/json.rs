@@ -9,7 +9,8 @@ use std::{
 };
 
 use crate::common::{
-    ABSENT, Cluster, Daemon, Start, binary, eventually, text_at, until, with_role, write_file,
+    ABSENT, Cluster, Daemon, Start, all_commands, binary, eventually, text_at, until, with_role,
+    write_file,
 };
 use serde_json::Value;
 
@@ -188,35 +189,14 @@ impl Printed {
     }
 }
 
-/// Collects the commands below `words` that have no subcommands in `--help`.
-fn leaves(words: &[String], out: &mut BTreeSet<String>) {
-    let help = binary().args(words).arg("--help").output().unwrap();
-    let help = String::from_utf8(help.stdout).unwrap();
-    let listed = help
-        .split("Commands:\n")
-        .skip(1)
-        .flat_map(|rest| rest.lines().take_while(|line| !line.is_empty()));
-    let below: Vec<&str> = listed
-        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
-        .filter_map(|line| line.split_whitespace().next())
-        .filter(|name| *name != "help")
-        .collect();
-
-    if below.is_empty() {
-        out.insert(words.join(" "));
-    }
-    for name in below {
-        leaves(&[words, &[name.to_owned()]].concat(), out);
-    }
-}
-
 #[test]
 #[ignore = "slow; .ci/run long runs it"]
 fn every_command_is_on_the_page_and_the_page_names_no_others() {
     let (tables, bytes) = page();
-    let mut all = BTreeSet::new();
-    leaves(&[], &mut all);
-    assert!(all.len() > 40, "the help lists {all:?}");
+    let leaves = all_commands()
+        .into_iter()
+        .filter(|(_, command)| !command.has_subcommands());
+    let mut all = BTreeSet::from_iter(leaves.map(|(words, _)| words));
 
     // It has subcommands and is a command itself.
     all.insert("pin".into());
@@ -288,7 +268,7 @@ fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
     );
     run("key rm", &["site"]);
     run("key import", &["site", &file]);
-    run("key list", &[]);
+    run("key ls", &[]);
 
     let signature = text_at(&run("key sign", &[&file]), "signature");
     run("key verify", &[&file, "-s", &signature]);
@@ -360,7 +340,7 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     }
 
     run("plugin call", &["Greeter.greet"]);
-    run("plugin list", &[]);
+    run("plugin ls", &[]);
     run("plugin disable", &["Greeter"]);
     run("plugin enable", &["Greeter"]);
 }
@@ -396,7 +376,7 @@ fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     daemon.fails(&["--offline", "cat", &cid]);
     run("tier check", &[]);
     run("tier recover", &["cold", "--from", &daemon.peer]);
-    for command in ["tier ls", "tier status", "cache stats", "cache clear"] {
+    for command in ["tier ls", "tier status", "cache stat", "cache clear"] {
         run(command, &[]);
     }
 }
@@ -448,14 +428,14 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
 
     let peer = "/ip4/127.0.0.1/tcp/9/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
     run("bootstrap add", &[peer]);
-    assert_eq!(run("bootstrap list", &[])["peers"][0], peer);
+    assert_eq!(run("bootstrap ls", &[])["peers"][0], peer);
     run("bootstrap rm", &[peer]);
 
     run(
         "auth create",
         &["ci", "--scope", "read", "--ttl", "1h", "--rate-limit", "9"],
     );
-    run("auth list", &[]);
+    run("auth ls", &[]);
     run("auth secret", &[]);
     run("auth revoke", &["ci"]);
 
@@ -509,7 +489,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         1
     );
     run("meta rm", &[&file]);
-    let stats = run("meta stats", &[]);
+    let stats = run("meta stat", &[]);
     assert_eq!(
         (&stats["records"], &stats["removed"]),
         (&0.into(), &1.into())
@@ -732,10 +712,10 @@ fn members(printed: &mut Printed) {
     );
 
     assert_eq!(
-        run(&masters[0], "cluster remove", &[&masters[1].peer])["state"],
+        run(&masters[0], "cluster rm", &[&masters[1].peer])["state"],
         "removed"
     );
-    let removed = run(&masters[0], "cluster remove", &[&cluster.leecher.peer]);
+    let removed = run(&masters[0], "cluster rm", &[&cluster.leecher.peer]);
     assert!(
         removed["role"] == "leecher" && removed["state"] == "removed" && removed["node"].is_null(),
         "{removed}"
@@ -840,7 +820,7 @@ fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     );
     assert_eq!(job("job wait", &[&id]), job("job status", &[&id]));
     assert_eq!(
-        job("job list", &[])["jobs"][0]["id"],
+        job("job ls", &[])["jobs"][0]["id"],
         job("job retry", &[&id])["id"]
     );
 
@@ -972,7 +952,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "status", &[]);
     run(leecher, "backend health", &[]);
     run(leecher, "backend restart", &["ipfs"]);
-    run(leecher, "route stats", &[]);
+    run(leecher, "route stat", &[]);
     run(leecher, "benchmark", &["--duration", "0.1"]);
     run(leecher, "log ls", &[]);
     run(leecher, "log level", &["api", "debug"]);
@@ -1095,7 +1075,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         300
     );
 
-    let tokens = run(master, "cluster token list", &[]);
+    let tokens = run(master, "cluster token ls", &[]);
     assert_eq!(
         run(
             master,
@@ -1133,7 +1113,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 
     let again = run(leecher, "task retry", &[&id]);
     assert!(again["id"] != task["id"], "{again}");
-    let listed = run(leecher, "task list", &["--state", "all"]);
+    let listed = run(leecher, "task ls", &["--state", "all"]);
     assert!(
         listed["tasks"]
             .as_array()
@@ -1145,7 +1125,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 
     // No peer has the input.
     let waiting = text_at(&run(leecher, "task submit", &["word-count", ABSENT]), "id");
-    run(worker, "task list", &[]);
+    run(worker, "task ls", &[]);
     assert_eq!(
         run(leecher, "task cancel", &[&waiting])["state"],
         "cancelled"

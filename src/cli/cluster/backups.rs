@@ -89,7 +89,7 @@ impl DestinationArgs {
 #[derive(Subcommand, Debug)]
 pub enum BackupsCommand {
     /// List the backups, oldest first
-    #[command(alias = "list", after_help = json_help::<ListOutput>("Examples:
+    #[command(after_help = json_help::<ListOutput>("Examples:
   ipfs-kit cluster backups ls /backup/cluster"))]
     Ls(DestinationArgs),
     /// List the pins and versions in a backup

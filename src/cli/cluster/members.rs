@@ -51,7 +51,8 @@ Removing a master revokes the join tokens that it created, but not its copy of t
 `cluster peers` lists all members, including leechers.
 
 Examples:
-  ipfs-kit cluster remove 12D3Koo..."))]
+  ipfs-kit cluster rm 12D3Koo..."))]
+    #[command(name = "rm")]
     Remove {
         /// Name, peer ID or node ID of each member
         #[arg(value_name = "MEMBER", required = true)]

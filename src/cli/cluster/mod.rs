@@ -110,6 +110,7 @@ Examples:
     #[command(after_help = json_help::<PeersOutput>("Examples:
   ipfs-kit cluster peers
   ipfs-kit cluster peers --role master"))]
+    #[command(aliases = ["ls", "list"])]
     Peers,
     /// Show the bytes that the cluster keeps, by owner and by member
     #[command(after_help = json_help::<usage::UsageReply>("\
@@ -173,14 +174,14 @@ pub enum TokenCommand {
     },
     /// List the tokens that have not expired, without their secrets
     #[command(after_help = json_help::<TokensReply>("Examples:
-  ipfs-kit cluster token list"))]
-    #[command(alias = "ls")]
+  ipfs-kit cluster token ls"))]
+    #[command(name = "ls")]
     List,
     /// Revoke a token; nodes that joined with it stay members
     #[command(after_help = json_help::<ListedToken>("Examples:
   ipfs-kit cluster token revoke TOKEN"))]
     Revoke {
-        /// The token, or its ID from `cluster token list`
+        /// The token, or its ID from `cluster token ls`
         #[arg(value_name = "TOKEN")]
         token: String,
     },

@@ -180,7 +180,7 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
             confirm: true,
             timing,
         } => {
-            reach::require_repo(&context.repo()?)?;
+            crate::cli::missing_repo::refuse(&context.repo()?)?;
             let repo = open(context).await?;
             let recovered = match timing {
                 None => Cluster::recover(&repo).await,

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::meta;
 use crate::{
-    base::text_file,
+    base::{text_file, time},
     cli::{
         Context, Failure, Need, cluster, json_help,
         output::{
@@ -60,26 +60,27 @@ pub struct AddArgs {
     #[arg(long, value_name = "RULE")]
     pub ignore: Vec<String>,
     /// Read --ignore rules from this file, one per line
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
     pub ignore_rules_path: Option<PathBuf>,
     /// Add empty folders too [default: true]
     #[arg(short = 'E', long, value_name = "BOOL")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_short_help = true)]
     pub empty_dirs: Option<bool>,
     /// Follow symbolic links among the PATHs
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub dereference_args: bool,
     /// Follow all symbolic links
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub dereference_symlinks: bool,
     /// File name for standard input
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     pub stdin_name: Option<String>,
     /// Skip reading files that are unchanged since the last incremental add; implied by --cluster
     #[arg(long)]
     pub incremental: bool,
     /// Read all files, even those that seem unchanged
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub rehash: bool,
     #[command(flatten)]
     pub parallel: Parallel,
@@ -134,10 +135,10 @@ pub struct PrintOptions {
     #[arg(short, long)]
     pub quiet: bool,
     /// Print only the last CID
-    #[arg(short = 'Q', long)]
+    #[arg(short = 'Q', long, hide_short_help = true)]
     pub quieter: bool,
     /// Print nothing
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub silent: bool,
     #[command(flatten)]
     pub progress: ProgressArg,
@@ -155,12 +156,13 @@ pub struct StoreOptions {
     /// Pin the added content [default: true]
     #[arg(long, value_name = "BOOL")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_short_help = true)]
     pub pin: Option<bool>,
     /// Do not pin the added content
-    #[arg(long, conflicts_with_all = ["pin", "pin_name"])]
+    #[arg(long, conflicts_with = "pin")]
     pub no_pin: bool,
-    /// Name of the pins
-    #[arg(long, value_name = "NAME")]
+    /// Name of the pins, on this node and in the cluster
+    #[arg(long = "name", alias = "pin-name", value_name = "NAME")]
     pub pin_name: Option<String>,
     /// Also pin the content in this node's cluster, or only there with --no-pin; implied by
     /// --copies
@@ -168,31 +170,40 @@ pub struct StoreOptions {
     pub cluster: bool,
     #[command(flatten)]
     pub copies: cluster::pins::CopyOptions,
+    /// Wait until the cluster has the minimum number of copies; implies --cluster
+    #[arg(long, conflicts_with = "only_hash")]
+    wait: bool,
     /// Add a tag to the content's metadata record, for `meta query`; may be repeated
     #[arg(long = "tag", value_name = "TAG", conflicts_with = "only_hash")]
     pub tags: Vec<String>,
     /// Set the title in the content's metadata record
-    #[arg(long, conflicts_with = "only_hash")]
+    #[arg(long, conflicts_with = "only_hash", hide_short_help = true)]
     pub title: Option<String>,
     /// Also copy the content into the files tree (MFS): to PATH, or into the directory PATH if it
     /// ends with a slash
     #[arg(long, value_name = "PATH", conflicts_with_all = ["only_hash", "wrap_with_directory"])]
     pub to_files: Option<String>,
     /// Record the modes of files and folders
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub preserve_mode: bool,
     /// Record the modification times of files and folders
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub preserve_mtime: bool,
     /// Record this mode for everything, such as 0644
-    #[arg(long, value_name = "MODE", value_parser = octal)]
+    #[arg(long, value_name = "MODE", value_parser = octal, hide_short_help = true)]
     pub mode: Option<u32>,
     /// Record this modification time for everything, in seconds since 1970
-    #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        allow_negative_numbers = true,
+        hide_short_help = true
+    )]
     pub mtime: Option<i64>,
     /// Nanoseconds of --mtime
     #[arg(long, value_name = "NANOSECONDS", requires = "mtime")]
     #[arg(value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
+    #[arg(hide_short_help = true)]
     pub mtime_nsecs: Option<u32>,
     /// Not supported: this node keeps every block in its own store
     #[arg(long, hide = true)]
@@ -204,7 +215,17 @@ pub struct StoreOptions {
 
 impl StoreOptions {
     fn is_for_cluster(&self) -> bool {
-        self.cluster || self.copies.copies.is_some()
+        self.cluster || self.wait || self.copies.copies.is_some()
+    }
+
+    fn pins_locally(&self) -> bool {
+        self.pin.unwrap_or(!self.no_pin)
+    }
+
+    /// The name for this node's pin.
+    fn local_name(&self) -> Option<&String> {
+        let is_only_for_cluster = self.is_for_cluster() && !self.pins_locally();
+        self.pin_name.as_ref().filter(|_| !is_only_for_cluster)
     }
 }
 
@@ -219,11 +240,12 @@ pub struct CidOptions {
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=1), value_name = "0|1")]
     pub cid_version: Option<u8>,
     /// Hash function, such as sha2-256, blake2b-256, blake3; all but sha2-256 need CID version 1
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     pub hash: Option<String>,
     /// Store leaves as raw blocks, without UnixFS [default: depends on the CID version]
     #[arg(long, value_name = "BOOL")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_short_help = true)]
     pub raw_leaves: Option<bool>,
     /// Chunker of files: size-BYTES, rabin-MIN-AVG-MAX or buzhash
     #[arg(short = 's', long, value_name = "CHUNKER")]
@@ -231,21 +253,22 @@ pub struct CidOptions {
     /// Use the trickle layout, for sequential reading
     #[arg(short, long, value_name = "BOOL")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_short_help = true)]
     pub trickle: Option<bool>,
     /// Maximum number of children of a file's node
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     pub max_file_links: Option<usize>,
     /// Maximum number of entries of an unsharded folder; 0 = as many as fit
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     pub max_directory_links: Option<usize>,
     /// Fanout of sharded (HAMT) folders: a power of two, 8 to 1024
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     pub max_hamt_fanout: Option<usize>,
     /// Store small blocks inline, in their CIDs
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub inline: bool,
     /// Maximum size of an inline block in bytes, at most 128 [default: 32]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", hide_short_help = true)]
     pub inline_limit: Option<usize>,
 }
 
@@ -264,12 +287,22 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
              every block in its own store",
         ));
     }
+    if args.store.no_pin && args.store.pin_name.is_some() && !args.store.is_for_cluster() {
+        return Err(Failure::new(
+            "`--name` names a pin, but `--no-pin` makes none; leave one out, or add `--cluster`",
+        ));
+    }
     args.store.copies.check()?;
     args.provide.warn_if_set();
 
     let options = options(&args, context)?;
     context.note_stdin(&args.paths);
-    let node = reach::node(context, Need::Repo).await?;
+    let need = if args.store.only_hash {
+        Need::Read
+    } else {
+        Need::Write
+    };
+    let node = reach::node(context, need).await?;
     let client = node
         .client()
         .clone()
@@ -325,9 +358,11 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     drop(uploads);
     drop(progress);
 
+    let mut cluster_pins = Vec::new();
     if args.store.is_for_cluster() && !roots.is_empty() {
         let cids: Vec<String> = roots.iter().map(|root| root.cid.clone()).collect();
-        cluster::pins::add(node.client(), &cids, &args.store.copies).await?;
+        let name = args.store.pin_name.as_deref();
+        cluster_pins = cluster::pins::add(node.client(), &cids, &args.store.copies, name).await?;
     }
     for (cid, owner) in &streamed {
         upload::end_lease(node.client(), owner, context).await;
@@ -342,6 +377,9 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     }
 
     write_metadata(node.client(), &roots, &args.store).await?;
+    if args.store.wait {
+        cluster::pins::wait_for_copies(node.client(), context, &cluster_pins, time::now()).await?;
+    }
     node.close().await;
 
     if !errors.all_failed() && !args.print.silent {
@@ -407,8 +445,9 @@ fn incremental(args: &AddArgs, context: &Context) -> Option<Incremental> {
     // Sending a small file is faster than asking about it.
     let is_implied =
         store.is_for_cluster() && (store.wrap_with_directory || !are_small(&args.paths));
+    // A name is for the local pin too, unless there is to be none.
     let needs_local_copy =
-        store.pin == Some(true) || store.pin_name.is_some() || store.to_files.is_some();
+        store.pin == Some(true) || store.local_name().is_some() || store.to_files.is_some();
 
     let request = UploadRequest {
         cluster: store.is_for_cluster() && !needs_local_copy,
@@ -520,8 +559,8 @@ fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
         dereference_args: args.dereference_args,
         stdin_name: args.stdin_name.clone(),
         empty_dirs: args.empty_dirs.unwrap_or(true),
-        pin: store.pin.unwrap_or(!store.no_pin),
-        pin_name: store.pin_name.clone(),
+        pin: store.pins_locally(),
+        pin_name: store.local_name().cloned(),
         to_files: store.to_files.clone(),
         only_hash: store.only_hash,
         wrap: store.wrap_with_directory,

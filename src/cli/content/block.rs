@@ -143,7 +143,7 @@ pub async fn run(args: BlockArgs, context: &Context) -> Result<(), Failure> {
 
 async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     output::write(&node.client().block_get(&path).await?)?;
     output::flush()?;
     node.close().await;
@@ -152,7 +152,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
 
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
 
     let PutArgs {
         files,
@@ -182,7 +182,7 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
 
 async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let block = Block::from(node.client().block_stat(&path).await?);
     node.close().await;
 

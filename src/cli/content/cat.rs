@@ -54,7 +54,7 @@ pub async fn run(args: CatArgs, context: &Context) -> Result<(), Failure> {
         )));
     }
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut reply = node
         .client()
         .cat_all(&paths, args.offset, args.length)

@@ -253,7 +253,7 @@ pub(in crate::cli) fn warn_of_jose_roots<'a>(roots: impl IntoIterator<Item = &'a
 
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
 
     let PutArgs {
         files,
@@ -284,7 +284,7 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
 
 async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut reply = node
         .client()
         .dag_get(&path, args.output_codec.as_deref())
@@ -296,7 +296,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
 
 async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let resolved = node.client().dag_resolve(&path).await?;
     node.close().await;
 
@@ -315,7 +315,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
 
 async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut lines = node.client().dag_stat(&paths).await?;
 
     let progress = Progress::new(context, args.progress, "measured", 1);
@@ -376,7 +376,7 @@ impl StatOutput {
 
 async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut reply = node.client().dag_export(&path, args.local_only).await?;
 
     warn_of_jose_roots([&path]);
@@ -395,7 +395,7 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
 async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     args.provide.warn_if_set();
     context.note_stdin(&args.files);
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     let client = args
         .big
         .apply(node.client().clone().with_timeout(context.timeout_or(None)));

@@ -106,7 +106,7 @@ struct Written {
 
 pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let items = items(&args)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let client = node.client();
     let progress = Progress::new(context, args.progress, "written", items.len());
 

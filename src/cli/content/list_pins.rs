@@ -46,7 +46,7 @@ pub struct LsArgs {
     #[arg(short = 't', long = "type", value_enum, default_value_t = PinFilter::All)]
     pub which: PinFilter,
     /// Show names too
-    #[arg(long)]
+    #[arg(short = 'l', long = "long", alias = "names")]
     pub names: bool,
     /// List only pins whose name contains this text
     #[arg(short, long)]
@@ -87,7 +87,7 @@ pub async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
 
 pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
     check_paths(&args.paths)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
 
     let kind = match args.which {
         PinFilter::Roots => "roots",

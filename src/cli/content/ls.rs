@@ -110,7 +110,7 @@ impl Item for Entry {
 
 pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths.clone())?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let client = node.client();
     let mut errors = Errors::new(paths.len());
     let mut printer = Printer {

@@ -49,9 +49,11 @@ pub enum Command {
     Share(share::ShareArgs),
     /// Add, list and check pins
     Pin(pin::PinArgs),
-    /// Remove pins
+    /// Remove pins, as `pin rm` does
+    #[command(hide = true)]
     Unpin(unpin::UnpinArgs),
-    /// List pins
+    /// List pins, as `pin ls --type roots --long` does
+    #[command(hide = true)]
     ListPins(list_pins::ListPinsArgs),
     /// Show why a CID is stored, until when, and where its copies are
     Why(why::WhyArgs),
@@ -74,6 +76,7 @@ pub enum Command {
     /// Convert and inspect CIDs
     Cid(cid::CidArgs),
     /// Run add, get or pin with comma-separated arguments
+    #[command(hide = true)]
     Ipfs(ipfs::IpfsArgs),
 }
 

@@ -26,7 +26,7 @@ use crate::{
 #[command(after_help = json_help::<PinOutput>("Examples:
   ipfs-kit pin CID
   ipfs-kit pin add CID --name holidays
-  ipfs-kit pin ls --type recursive --names
+  ipfs-kit pin ls --type recursive --long
   ipfs-kit pin rm CID"))]
 pub struct PinArgs {
     #[command(subcommand)]
@@ -60,10 +60,9 @@ Examples:
     /// List pins and their types
     #[command(after_help = json_help::<Listing<list_pins::Pin>>("Examples:
   ipfs-kit pin ls
-  ipfs-kit pin ls --type recursive --names
+  ipfs-kit pin ls --type recursive --long
   ipfs-kit pin ls --name holi      pins whose name contains this text
   ipfs-kit pin ls CID              how this one is pinned"))]
-    #[command(alias = "list")]
     Ls(list_pins::LsArgs),
     /// Move a recursive pin to another root; fetches only the blocks that differ
     #[command(after_help = json_help::<UpdateOutput>("The new pin keeps the name.
@@ -203,7 +202,7 @@ pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
 async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let recursive = args.recursive && !args.direct;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
 
     let progress = Progress::new(context, args.progress, "fetched", paths.len());
     let client = node.client();

@@ -40,9 +40,8 @@ Examples:
         #[arg(long)]
         name: Option<String>,
         /// Return without waiting until the content is pinned
-        #[arg(long, value_name = "BOOL")]
-        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-        background: Option<bool>,
+        #[arg(long, alias = "background")]
+        no_wait: bool,
     },
     /// List the pins at a service, the newest first
     #[command(after_help = json_help::<Listing<Pin>>("Examples:
@@ -202,7 +201,12 @@ impl Item for Service {
 }
 
 pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match command {
+        RemoteCommand::Service(ServiceCommand::Add { .. }) => Need::Write,
+        RemoteCommand::Service(ServiceCommand::Ls { .. }) => Need::Read,
+        _ => Need::Repo,
+    };
+    let node = reach::node(context, need).await?;
     // No timeout by default: a service may take hours to pin, and the node limits each of its own
     // calls.
     let client = &node.client().clone().with_timeout(context.timeout_or(None));
@@ -212,11 +216,11 @@ pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failur
             path,
             service,
             name,
-            background,
+            no_wait,
         } => {
             let mut query = vec![("arg", path.as_str()), ("service", &service)];
             query.extend(name.as_deref().map(|name| ("name", name)));
-            if background == Some(true) {
+            if no_wait {
                 query.push(("background", "true"));
             }
             add(client, context, &query).await

@@ -60,7 +60,7 @@ pub async fn run(args: RefsArgs, context: &Context) -> Result<(), Failure> {
         paths_or_stdin(args.paths)?
     };
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut lines = if local {
         node.client().refs_local().await?
     } else {

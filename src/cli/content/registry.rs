@@ -48,7 +48,7 @@ enum Command {
     /// Show how a folder differs from the version of its last pull or push
     Status(StatusArgs),
     /// List the latest version of each name
-    #[command(alias = "list", after_help = json_help::<List>("Examples:
+    #[command(after_help = json_help::<List>("Examples:
   ipfs-kit dataset ls
   ipfs-kit model ls"))]
     Ls,
@@ -86,7 +86,7 @@ enum Command {
         to: String,
     },
     /// Remove versions and release their files
-    #[command(alias = "remove", after_help = json_help::<RegistryRemoved>("Version numbers are \
+    #[command(after_help = json_help::<RegistryRemoved>("Version numbers are \
 never reused.
 
 Examples:
@@ -108,7 +108,16 @@ Examples:
 }
 
 pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match args.command {
+        Command::Push(_) => Need::Write,
+        Command::Tag { .. } | Command::Rm { .. } | Command::Restore(_) => Need::Repo,
+        Command::Pull(_)
+        | Command::Status(_)
+        | Command::Ls
+        | Command::Log { .. }
+        | Command::Diff { .. } => Need::Read,
+    };
+    let node = reach::node(context, need).await?;
     let result = Box::pin(call(kind, args.command, node.client(), context)).await;
     node.close().await;
     result
@@ -133,7 +142,11 @@ async fn call(
                 .await?;
             warn(context, &list.warnings);
             context.show(&list, || {
-                Vec::from_iter(list.versions.iter().map(line)).join("\n")
+                if context.shows_headings() {
+                    table(&list.versions)
+                } else {
+                    Vec::from_iter(list.versions.iter().map(line)).join("\n")
+                }
             })
         }
         Command::Log { name } => {
@@ -217,6 +230,29 @@ fn line(found: &Version) -> String {
         format!("  ({})", found.aliases.join(", "))
     };
     format!("{name}@{version}  {cid}  {size}  {time}{aliases}")
+}
+
+/// The versions in aligned columns below their headings.
+fn table(versions: &[Version]) -> String {
+    let mut rows = vec![["VERSION", "CID", "SIZE", "CREATED", "ALIASES"].map(String::from)];
+    rows.extend(versions.iter().map(|found| {
+        [
+            format!("{}@{}", found.name, found.version),
+            found.cid.clone(),
+            bytes(found.size.unwrap_or(0)),
+            time::utc(found.created_ms),
+            found.aliases.join(", "),
+        ]
+    }));
+
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let widths: [usize; 5] = std::array::from_fn(width);
+    let lines = rows.iter().map(|row| {
+        let cells = row.iter().zip(widths);
+        let cells = Vec::from_iter(cells.map(|(cell, width)| format!("{cell:width$}")));
+        cells.join("  ").trim_end().to_owned()
+    });
+    Vec::from_iter(lines).join("\n")
 }
 
 fn log_text(log: &Log) -> String {

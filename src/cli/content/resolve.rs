@@ -63,7 +63,7 @@ pub async fn cid_of(
 
 pub async fn run(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let output = ResolveOutput {
         path: node.client().resolve(&path).await?,
     };

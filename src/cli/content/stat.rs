@@ -19,7 +19,7 @@ use crate::{
 #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit stat CID
   ipfs-kit stat CID CID2/notes.txt
-  ipfs-kit list-pins --quiet | ipfs-kit stat      CIDs from standard input"))]
+  ipfs-kit pin ls -q -t roots | ipfs-kit stat      CIDs from standard input"))]
 pub struct StatArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
@@ -37,7 +37,7 @@ struct StatOutput {
 
 pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let client = node.client();
 
     let mut stats = Vec::new();

@@ -28,7 +28,7 @@ pub struct WhyArgs {
 }
 
 pub async fn run(args: WhyArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let client = node.client();
     let reading = async {
         let cid = cid_of(client, context, args.path).await?;

@@ -30,7 +30,7 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit key gen blog
-  ipfs-kit key list -l")]
+  ipfs-kit key ls -l")]
 pub struct KeyArgs {
     #[command(subcommand)]
     command: KeyCommand,
@@ -57,8 +57,8 @@ enum KeyCommand {
         size: u16,
     },
     /// List the keys
-    #[command(alias = "ls", after_help = json_help::<KeysOutput>("Examples:
-  ipfs-kit key list -l"))]
+    #[command(name = "ls", after_help = json_help::<KeysOutput>("Examples:
+  ipfs-kit key ls -l"))]
     List {
         /// Also show key IDs
         #[arg(short, long)]
@@ -195,7 +195,11 @@ struct VerifyOutput {
 }
 
 pub async fn run(args: KeyArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match args.command {
+        KeyCommand::Gen { .. } | KeyCommand::Import { .. } => Need::Write,
+        _ => Need::Repo,
+    };
+    let node = reach::node(context, need).await?;
     let result = call(args, node.client(), context).await;
     node.close().await;
     result

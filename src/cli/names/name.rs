@@ -192,7 +192,7 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
         .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
         .collect();
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     let reply = node
         .client()
         .call_kubo("/api/v0/name/publish", &query)
@@ -206,7 +206,7 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
 
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     let reply = node
         .client()
         .call_kubo_with_file("/api/v0/name/put", &[("arg", &args.name)], &args.file)
@@ -266,7 +266,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
         ("recursive", &args.recursive.to_string()),
     ];
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let PathReply { path } = node
         .client()
         .call_kubo("/api/v0/name/resolve", &query)
@@ -280,7 +280,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
 }
 
 async fn get(name: &str, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let record = node
         .client()
         .call_kubo("/api/v0/name/get", &[("arg", name)])

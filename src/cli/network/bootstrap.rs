@@ -15,7 +15,7 @@ use crate::{
 /// initial list has peers of the public IPFS network.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
-  ipfs-kit bootstrap list
+  ipfs-kit bootstrap ls
   ipfs-kit bootstrap add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...")]
 pub struct BootstrapArgs {
     #[command(subcommand)]
@@ -27,7 +27,8 @@ pub struct BootstrapArgs {
 pub enum BootstrapCommand {
     /// List the bootstrap peers
     #[command(after_help = json_help::<BootstrapOutput>("Examples:
-  ipfs-kit bootstrap list"))]
+  ipfs-kit bootstrap ls"))]
+    #[command(name = "ls")]
     List,
     /// Add peers; `default` stands for those of the public IPFS network
     #[command(after_help = json_help::<BootstrapOutput>("Prints the peers that were added.
@@ -62,7 +63,11 @@ struct BootstrapOutput {
 }
 
 pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match args.command {
+        None | Some(BootstrapCommand::List) => Need::Read,
+        Some(_) => Need::Write,
+    };
+    let node = reach::node(context, need).await?;
 
     let (path, peers) = match args.command {
         None | Some(BootstrapCommand::List) => ("/api/v0/bootstrap/list", Vec::new()),

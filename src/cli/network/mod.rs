@@ -17,9 +17,11 @@ use super::output::{Context, Failure};
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// List the peers this node is connected to
+    /// List the peers this node is connected to, as `swarm peers` does
+    #[command(hide = true)]
     Peers(peers::PeersArgs),
-    /// Connect to a peer
+    /// Connect to a peer, as `swarm connect` does
+    #[command(hide = true)]
     Connect(connect::ConnectArgs),
     /// Measure the round-trip time to a peer
     Ping(ping::PingArgs),

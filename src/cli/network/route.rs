@@ -15,7 +15,7 @@ const BATCH_SIZE: usize = 64;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit route optimize CID
-  ipfs-kit route stats")]
+  ipfs-kit route stat")]
 pub struct RouteArgs {
     #[command(subcommand)]
     command: RouteCommand,
@@ -33,7 +33,8 @@ enum RouteCommand {
     },
     /// List all observed sources, the best first
     #[command(after_help = json_help::<RouteStats>("Examples:
-  ipfs-kit route stats"))]
+  ipfs-kit route stat"))]
+    #[command(name = "stat")]
     Stats,
 }
 

@@ -85,8 +85,8 @@ Examples:
         cluster: bool,
     },
     /// List the tokens, without their secrets
-    #[command(alias = "ls", after_help = json_help::<ApiTokens>("Examples:
-  ipfs-kit auth list"))]
+    #[command(name = "ls", after_help = json_help::<ApiTokens>("Examples:
+  ipfs-kit auth ls"))]
     List,
     /// Revoke a token and end its open requests
     #[command(after_help = json_help::<ApiToken>("Examples:
@@ -114,10 +114,11 @@ pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
         return context.show(&output, || output.token.clone());
     };
 
-    let need = if matches!(command, TokenCommand::Create { cluster: true, .. }) {
-        Need::Daemon
-    } else {
-        Need::Repo
+    let need = match command {
+        TokenCommand::Create { cluster: true, .. } => Need::Daemon,
+        TokenCommand::Create { .. } => Need::Write,
+        TokenCommand::List => Need::Read,
+        TokenCommand::Revoke { .. } => Need::Repo,
     };
     let node = reach::node(context, need).await?;
     let result = call(command, node.client(), context).await;

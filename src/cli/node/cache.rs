@@ -15,7 +15,7 @@ use crate::{
 #[command(after_help = "The setting cache.disk_size turns the disk cache on.
 
 Examples:
-  ipfs-kit cache stats")]
+  ipfs-kit cache stat")]
 pub struct CacheArgs {
     #[command(subcommand)]
     command: CacheCommand,
@@ -24,8 +24,8 @@ pub struct CacheArgs {
 #[derive(Subcommand, Debug)]
 enum CacheCommand {
     /// Show the hits of memory, disk, disk cache, S3 and network since the daemon's start
-    #[command(alias = "stat", after_help = json_help::<CacheStats>("Examples:
-  ipfs-kit cache stats"))]
+    #[command(name = "stat", after_help = json_help::<CacheStats>("Examples:
+  ipfs-kit cache stat"))]
     Stats,
     /// Empty the disk cache; pinned and added content stays
     #[command(after_help = json_help::<BlockTotal>("Examples:
@@ -34,7 +34,11 @@ enum CacheCommand {
 }
 
 pub async fn run(args: CacheArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match args.command {
+        CacheCommand::Stats => Need::Read,
+        CacheCommand::Clear => Need::Repo,
+    };
+    let node = reach::node(context, need).await?;
     let result = call(args.command, node.client(), context).await;
     node.close().await;
     result

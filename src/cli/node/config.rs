@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::config_kubo::{self, KuboArgs};
 use crate::{
     cli::{
-        Context, Failure, json_help,
+        Context, Failure, json_help, missing_repo,
         output::part_file::{PRIVATE, PartFile, folder_of},
         reach,
     },
@@ -25,6 +25,7 @@ use crate::{
         settings::{self, Origin},
         share_with_daemon, variables,
     },
+    store::Repo,
 };
 
 /// Shows, changes and checks settings.
@@ -459,6 +460,17 @@ fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure
 fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
     check_effect(key, value, context)?;
+
+    // The settings file of a new repo is in its folder.
+    if let (Some(file), Ok(repo)) = (context.search().target()?, context.repo())
+        && file.starts_with(&repo)
+        && !repo.exists()
+    {
+        // An invalid value must not leave a repo behind.
+        settings::set(&file, "", key, value)?;
+        missing_repo::note_creation(context, &repo);
+        Repo::init(&repo)?;
+    }
 
     let changed = context
         .search()

@@ -48,7 +48,11 @@ pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
         .map(|word| ("arg", word.as_str()));
     let query: Vec<_> = words.chain(args.json.then_some(("json", "true"))).collect();
 
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match args.value {
+        Some(_) => Need::Write,
+        None => Need::Repo,
+    };
+    let node = reach::node(context, need).await?;
     let ConfigField { key, value, notes } = node
         .client()
         .call_kubo("/api/v0/config", &query)

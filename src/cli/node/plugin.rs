@@ -24,8 +24,8 @@ pub struct PluginArgs {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// List the plugins, with their states and methods
-    #[command(alias = "ls", after_help = json_help::<PluginList>("Examples:
-  ipfs-kit plugin list"))]
+    #[command(name = "ls", after_help = json_help::<PluginList>("Examples:
+  ipfs-kit plugin ls"))]
     List,
     /// Start a plugin, overriding the settings until the daemon restarts
     #[command(after_help = json_help::<PluginStatus>("Examples:

@@ -41,7 +41,7 @@ Examples:
   ipfs-kit tier add cold s3://archive/ipfs --endpoint http://127.0.0.1:3900 --region garage"))]
     Add(Box<AddArgs>),
     /// List the tiers
-    #[command(alias = "list", after_help = json_help::<TierList>("Examples:
+    #[command(after_help = json_help::<TierList>("Examples:
   ipfs-kit tier ls"))]
     Ls,
     /// Show how much is archived, and the tiers' alerts
@@ -156,7 +156,12 @@ struct Selection {
 }
 
 pub async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let need = match args.command {
+        TierCommand::Add(_) | TierCommand::Recover { .. } => Need::Write,
+        TierCommand::Ls | TierCommand::Status { .. } => Need::Read,
+        _ => Need::Repo,
+    };
+    let node = reach::node(context, need).await?;
     // No timeout by default: the node replies once all data has moved, and limits each S3 request
     // itself.
     let client = node.client().clone().with_timeout(context.timeout_or(None));

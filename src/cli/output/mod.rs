@@ -186,6 +186,12 @@ impl Context {
         !self.common.quiet && std::io::stderr().is_terminal()
     }
 
+    /// Whether a list in the text form gets a line of headings. A pipe gets none, because scripts
+    /// read every line as an item.
+    pub fn shows_headings(&self) -> bool {
+        !self.common.quiet && std::io::stdout().is_terminal()
+    }
+
     /// Prints a note when one of these files is `-` and standard input is a terminal.
     pub fn note_stdin(&self, files: &[PathBuf]) {
         if files.iter().any(|file| file.as_os_str() == "-") && std::io::stdin().is_terminal() {

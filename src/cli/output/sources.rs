@@ -99,7 +99,8 @@ impl Context {
         )
     }
 
-    fn has_explicit_repo(&self) -> bool {
+    /// Whether `--repo` or its variable names the repo.
+    pub fn has_explicit_repo(&self) -> bool {
         repo::folder(
             self.common.repo.clone(),
             std::env::var_os(repo::REPO_VARIABLE),

@@ -1,6 +1,7 @@
 //! The commands that run work on a cluster.
 
 pub mod job;
+mod short_id;
 pub mod task;
 
 use clap::Subcommand;

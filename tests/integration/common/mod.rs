@@ -9,6 +9,7 @@
 
 mod cluster;
 mod command;
+mod commands;
 mod daemon;
 mod data;
 mod network;
@@ -17,5 +18,6 @@ mod skip;
 mod wait;
 
 pub use self::{
-    cluster::*, command::*, daemon::*, data::*, network::*, requests::*, skip::*, wait::*,
+    cluster::*, command::*, commands::*, daemon::*, data::*, network::*, requests::*, skip::*,
+    wait::*,
 };

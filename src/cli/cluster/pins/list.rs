@@ -38,7 +38,7 @@ pub struct ListArgs {
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
     /// Print names and other details even if the output is not a terminal
-    #[arg(long)]
+    #[arg(short, long)]
     long: bool,
 }
 

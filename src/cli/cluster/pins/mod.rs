@@ -6,7 +6,7 @@ mod pin_set;
 mod remove;
 mod restore;
 
-use std::{path::PathBuf, time::Instant};
+use std::{io::IsTerminal, path::PathBuf, time::Instant};
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -52,10 +52,10 @@ pub struct CopyOptions {
     pub copies: Option<u8>,
     /// Replace unreachable copies at once when fewer than this remain [default: the cluster's
     /// pins.min_copies]
-    #[arg(long, value_name = "N", requires = "copies")]
+    #[arg(long, value_name = "N", requires = "copies", hide_short_help = true)]
     pub min_copies: Option<u8>,
     /// Maximum number of copies while one moves to another member [default: one more than --copies]
-    #[arg(long, value_name = "N", requires = "copies")]
+    #[arg(long, value_name = "N", requires = "copies", hide_short_help = true)]
     pub max_copies: Option<u8>,
 }
 
@@ -206,7 +206,6 @@ Examples:
   ipfs-kit cluster pin ls --long | sort      without --long a pipe gets only the CIDs
   ipfs-kit cluster pin ls --name 'reports/*' --label team=sales --limit 50
   ipfs-kit cluster pin ls --state under-replicated"))]
-    #[command(alias = "list")]
     Ls(list::ListArgs),
     /// Import pins from a list of CIDs, or from another cluster's export
     #[command(after_help = json_help::<import::ImportOutput>("\
@@ -254,8 +253,13 @@ pub async fn add(
     client: &Client,
     cids: &[String],
     copies: &CopyOptions,
+    name: Option<&str>,
 ) -> Result<Vec<String>, ClientError> {
-    change(client, "/api/v1/cluster/pins", json!(copies), cids).await
+    let mut request = json!(copies);
+    if let Some(name) = name {
+        request["name"] = name.into();
+    }
+    change(client, "/api/v1/cluster/pins", request, cids).await
 }
 
 /// Posts `body` with the CIDs, in parts that fit into a request.
@@ -402,6 +406,19 @@ async fn cids_of(
     Ok(cids)
 }
 
+/// Waits until each pin has its minimum number of copies; `--timeout` counts from `started`.
+pub async fn wait_for_copies(
+    client: &Client,
+    context: &Context,
+    cids: &[String],
+    started: Instant,
+) -> Result<Vec<ReplicasReply>, Failure> {
+    let waits = stream::iter(cids)
+        .map(|cid| wait_until_replicated(client, context, cid, started))
+        .buffered(CONCURRENT_STATUS);
+    with_waiting_line(context, "copies", waits.try_collect()).await
+}
+
 /// Prints new pins. If `wait` has the start time of the command, first waits for their copies.
 async fn show_added(
     client: &Client,
@@ -409,25 +426,28 @@ async fn show_added(
     added: Vec<String>,
     wait: Option<Instant>,
 ) -> Result<(), Failure> {
-    let waits = stream::iter(
-        added
-            .iter()
-            .filter_map(|cid| Some(wait_until_replicated(client, context, cid, wait?))),
-    );
-    let pins = with_waiting_line(
-        context,
-        "copies",
-        waits.buffered(CONCURRENT_STATUS).try_collect(),
-    )
-    .await?;
+    let pins = match wait {
+        Some(started) => wait_for_copies(client, context, &added, started).await?,
+        None => {
+            context
+                .note("note: members make the copies in the background; `--wait` waits for them");
+            Vec::new()
+        }
+    };
 
+    // No member may have the content yet, but scripts read the word `pinned`.
+    let verb = if std::io::stdout().is_terminal() {
+        "accepted"
+    } else {
+        "pinned"
+    };
     let output = AddOutput { pins, added };
     context.show(&output, || {
         let lines: Vec<_> = if output.pins.is_empty() {
             output
                 .added
                 .iter()
-                .map(|cid| format!("pinned {cid}"))
+                .map(|cid| format!("{verb} {cid}"))
                 .collect()
         } else {
             output.pins.iter().map(text).collect()

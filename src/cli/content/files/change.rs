@@ -76,7 +76,7 @@ pub struct CpArgs {
 }
 
 pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     node.client()
         .files_cp(&args.source, &args.dest, args.parents, args.force, flush)
         .await?;
@@ -155,7 +155,7 @@ pub async fn mkdir(args: MkdirArgs, flush: bool, context: &Context) -> Result<()
         mtime,
     };
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     node.client()
         .files_mkdir(
             &args.path,
@@ -329,7 +329,7 @@ pub async fn chroot(args: ChrootArgs, context: &Context) -> Result<(), Failure> 
         ));
     }
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     let old = node.client().files_chroot(args.cid.as_deref()).await?;
     let new = node.client().files_stat("/", false).await?.hash;
     node.close().await;

@@ -74,7 +74,7 @@ enum FilesCommand {
 #[derive(Args, Debug)]
 struct Style {
     /// CID version
-    #[arg(long, visible_alias = "cid-ver")]
+    #[arg(long, alias = "cid-ver")]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=1), value_name = "0|1")]
     cid_version: Option<u8>,
     /// Hash function; any but sha2-256 implies CID version 1

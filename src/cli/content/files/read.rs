@@ -52,7 +52,7 @@ struct Entry {
 }
 
 pub async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut entries = node.client().files_ls(&args.path, args.long).await?;
     node.close().await;
 
@@ -153,7 +153,7 @@ struct StatOutput {
 }
 
 pub async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let stat = node
         .client()
         .files_stat(&args.path, args.with_local)
@@ -294,7 +294,7 @@ pub struct ReadArgs {
 }
 
 pub async fn read(args: ReadArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Read).await?;
     let mut reply = node
         .client()
         .files_read(&args.path, args.offset, args.count)

@@ -49,7 +49,7 @@ pub struct WriteArgs {
 
 pub async fn write(args: WriteArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.data));
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
 
     let options = FilesWrite {
         offset: args.offset,

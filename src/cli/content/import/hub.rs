@@ -139,7 +139,10 @@ impl Hub {
         let endpoint = endpoint
             .filter(|url| ["http", "https"].contains(&url.scheme()))
             .ok_or_else(|| Failure::new("invalid endpoint: expected an http:// or https:// URL"))?;
-        let client = web::Client::new(ClientOptions::default());
+        let client = web::Client::new(ClientOptions {
+            uses_https_proxy: true,
+            ..ClientOptions::default()
+        });
         let mut hub = Hub {
             client: client.map_err(|error| Failure::new(error.to_string()))?,
             endpoint,

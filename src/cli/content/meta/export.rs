@@ -18,7 +18,7 @@ pub struct ExportArgs {
     /// Write a table for spreadsheets, with a column for each property
     #[arg(long)]
     csv: bool,
-    /// Write a Parquet file with typed columns; needs a build with the `parquet` feature
+    /// Write a Parquet file with typed columns; a build from source needs the feature `parquet`
     #[arg(long, conflicts_with = "csv")]
     parquet: bool,
 }

@@ -82,6 +82,7 @@ Examples:
   ipfs-kit meta query report
   ipfs-kit meta query 'type=application/pdf time>7d (tag=report or title~annual)'
   ipfs-kit meta query 'size>10MiB not type=video/*' --order largest --limit 20"))]
+    #[command(aliases = ["ls", "list"])]
     Query {
         /// The conditions; without any, all records match
         #[arg(value_name = "CONDITION")]
@@ -99,7 +100,8 @@ Examples:
     },
     /// Count the records
     #[command(after_help = json_help::<MetaStats>("Examples:
-  ipfs-kit meta stats"))]
+  ipfs-kit meta stat"))]
+    #[command(name = "stat")]
     Stats,
     /// Show which nodes have copies of a CID; needs the daemon
     #[command(after_help = json_help::<MetaLocations>("Examples:
@@ -143,11 +145,16 @@ fn warn_if_truncated(found: usize, limit: u32) {
 }
 
 pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
-    let online = matches!(
-        args.command,
-        MetaCommand::Locations { .. } | MetaCommand::Sync
-    );
-    let node = reach::node(context, if online { Need::Daemon } else { Need::Repo }).await?;
+    let need = match args.command {
+        MetaCommand::Locations { .. } | MetaCommand::Sync => Need::Daemon,
+        MetaCommand::Put(_) | MetaCommand::Import(_) => Need::Write,
+        MetaCommand::Rm { .. } => Need::Repo,
+        MetaCommand::Get { .. }
+        | MetaCommand::Query { .. }
+        | MetaCommand::Stats
+        | MetaCommand::Export(_) => Need::Read,
+    };
+    let node = reach::node(context, need).await?;
     let result = run_on(args.command, node.client(), context).await;
     node.close().await;
     result

@@ -1,5 +1,7 @@
 //! The flags of `daemon`, and the configuration that they give.
 
+use std::{fs, path::Path};
+
 use clap::{Args, builder::PossibleValuesParser};
 use tracing::level_filters::LevelFilter;
 
@@ -9,6 +11,7 @@ use crate::{
     config::{Config, DEFAULT_API, Settings, address},
     http::log::level_named,
     net::Profile,
+    store::repo::{LAYOUT, VERSION_FILE},
 };
 
 /// Runs this node until Ctrl-C or SIGTERM; creates the repo if it is missing.
@@ -25,13 +28,13 @@ A cluster member needs --join only the first time. It waits for its master and t
 With the profile `public` the node takes part in the public IPFS network, even behind a home \
 router; `server` is for machines with a public address, `lowpower` for small ones. With `local` \
 it stays in the local network.
+Other settings come from the environment and a settings file: see `ipfs-kit config --help`.
 
 Examples:
   ipfs-kit daemon
   ipfs-kit --repo /data/ipfs daemon --api 127.0.0.1:0 --swarm /ip4/0.0.0.0/tcp/0
-  ipfs-kit daemon --port 0 --workers 4 --max-body-mb 50 --worker-restart-timeout 45
-  ipfs-kit daemon --join 192.168.1.7:4001 --token ipk1_... --role worker
-Other settings come from the environment and a settings file: see `ipfs-kit config --help`."))]
+  ipfs-kit daemon --port 0 --workers 4 --max-body-mb 50
+  ipfs-kit daemon --join 192.168.1.7:4001 --token ipk1_... --role worker"))]
 pub struct DaemonArgs {
     #[arg(long, value_name = "ADDR")]
     #[arg(help = format!(
@@ -40,32 +43,32 @@ pub struct DaemonArgs {
     ))]
     pub api: Option<String>,
     /// Listen host of the API; on any but a loopback address, callers need tokens
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub host: Option<String>,
     /// Listen port of the API
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub port: Option<u16>,
     /// Number of workers that accept API connections; 0 for one per core [default: 1]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     pub workers: Option<String>,
     /// Maximum size of a request body in MiB; 0 for no limit [default: 0]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     pub max_body_mb: Option<f64>,
     /// Time between heartbeats of event streams: seconds, or 500ms, 2m [default: 15s]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", hide_short_help = true)]
     pub heartbeat_interval: Option<String>,
     /// How long requests in flight may continue when API workers stop or restart [default: 30s; at
     /// a stop, only while they transfer data]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", hide_short_help = true)]
     pub worker_restart_timeout: Option<String>,
     /// Log level: error, warn, info, debug or trace [default: info]
     #[arg(long, value_name = "LEVEL", value_parser = level_named)]
     pub log_level: Option<LevelFilter>,
     /// The same as --log-level debug
-    #[arg(long, conflicts_with = "log_level")]
+    #[arg(long, conflicts_with = "log_level", hide_short_help = true)]
     pub debug: bool,
     /// Show the running daemon instead of starting one; the same as `ipfs-kit status`
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub status: bool,
     /// Listen address of the gateway, as for --api, or `off` [default: 127.0.0.1:8080, or another
     /// port if that is taken]
@@ -78,10 +81,10 @@ pub struct DaemonArgs {
     #[arg(long, value_name = "PROFILE", value_parser = PossibleValuesParser::new(Profile::NAMES))]
     pub profile: Option<String>,
     /// Use a separate DHT with this name
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     pub dht_namespace: Option<String>,
     /// Join a cluster through this member, a multiaddress or `HOST[:PORT]`; may be repeated
-    #[arg(long, value_name = "ADDR", visible_aliases = ["bootstrap", "master"])]
+    #[arg(long, value_name = "ADDR", aliases = ["bootstrap", "master"])]
     pub join: Vec<String>,
     /// Join token from `ipfs-kit cluster token create`; without --join, masters are discovered by
     /// mDNS and the DHT
@@ -91,6 +94,10 @@ pub struct DaemonArgs {
     /// storage.gc_watermark
     #[arg(long)]
     pub enable_gc: bool,
+    /// Migrate a repo with an older layout; with =false, refuse to start on one [default: true]
+    #[arg(long, value_name = "BOOL", hide_short_help = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    migrate: Option<bool>,
     /// Exit with the process of this ID, and remove the repo if it is a demo's
     #[arg(long, hide = true, value_name = "PID")]
     pub throw_away: Option<u32>,
@@ -99,6 +106,24 @@ pub struct DaemonArgs {
 impl DaemonArgs {
     pub(super) fn level(&self) -> Option<LevelFilter> {
         self.log_level.or(self.debug.then_some(LevelFilter::DEBUG))
+    }
+
+    /// Fails if opening the repo would migrate it against `--migrate=false`.
+    pub(super) fn check_layout(&self, repo: &Path) -> Result<(), Failure> {
+        if self.migrate != Some(false) {
+            return Ok(());
+        }
+
+        // Opening the repo creates a missing version file, and reports an invalid one.
+        let text = fs::read_to_string(repo.join(VERSION_FILE)).unwrap_or_default();
+        match (text.trim().parse::<u32>(), LAYOUT.parse::<u32>()) {
+            (Ok(version), Ok(newest)) if version < newest => Err(Failure::new(format!(
+                "the repo's layout is version {version}, this program needs version {newest}, and \
+                 `--migrate=false` forbids the change; run `ipfs-kit --repo {} repo migrate`",
+                repo.display()
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// The settings, with the overrides from flags applied.

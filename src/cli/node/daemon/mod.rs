@@ -52,6 +52,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
         .transpose()?;
 
     let mut config = args.config(context)?;
+    args.check_layout(&config.repo)?;
     let membership = Membership::new(&args, &mut config, context.settings()?)?;
     let log = log::start(&args, &config, context.settings()?.rotation())?;
     let serving = Serving::new(context.settings()?.clone(), log);

@@ -24,14 +24,14 @@ Examples:
 needs no token.
 
 Examples:
-  ipfs-kit worker --master=192.168.1.7:4001 --token ipk1_..."))]
+  ipfs-kit worker --join 192.168.1.7:4001 --token ipk1_..."))]
     Worker(Box<DaemonArgs>),
     /// Run this node as a leecher, which reads content and submits tasks
     #[command(after_help = json_help::<ReadyOutput>("With the setting cluster.secret_file it \
 needs no token. Without a master it is a plain peer.
 
 Examples:
-  ipfs-kit leecher --master=192.168.1.7:4001 --token ipk1_..."))]
+  ipfs-kit leecher --join 192.168.1.7:4001 --token ipk1_..."))]
     Leecher(Box<DaemonArgs>),
 }
 

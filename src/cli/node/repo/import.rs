@@ -120,7 +120,7 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         init_identity(&identity(&from)?, &repo)?;
     }
 
-    let node = reach::node(context, Need::Repo).await?;
+    let node = reach::node(context, Need::Write).await?;
     if args.with_keys && !node.client().serves(&repo).await {
         return Err(Failure::new(REMOTE_KEYS_ERROR));
     }

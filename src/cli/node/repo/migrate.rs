@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{Context, Failure, json_help},
+    cli::{Context, Failure, json_help, missing_repo},
     store::Repo,
 };
 
@@ -34,6 +34,7 @@ struct MigrateOutput {
 
 pub async fn run(args: MigrateArgs, context: &Context) -> Result<(), Failure> {
     let folder = context.repo()?;
+    missing_repo::refuse(&folder)?;
     let migrating = crate::base::spawn_blocking(move || Repo::migrate(&folder, args.to));
     let report = migrating
         .await

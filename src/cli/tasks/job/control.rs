@@ -1,4 +1,4 @@
-//! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control jobs.
+//! `job ls`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control jobs.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use super::{
 };
 use crate::{
     cli::{
-        Context, Failure, Need, json_help,
+        Context, Failure, Need, json_help, missing_repo,
         output::{self, printable::printable},
         reach,
-        tasks::task::Line,
+        tasks::{short_id::JOBS, task::Line},
     },
     http::{Client, ClientError},
     jobs::{JobList, JobLog, JobState, JobStatus, RemovedJob},
@@ -29,9 +29,9 @@ const STATUS_ROUTE: &str = "/api/v1/jobs/status";
 #[derive(Subcommand, Debug)]
 pub enum ControlCommand {
     /// List the cluster's detached jobs and this node's foreground jobs, newest first
-    #[command(visible_alias = "ls", after_help = json_help::<ListOutput>("Examples:
-  ipfs-kit job list
-  ipfs-kit job list --state failed"))]
+    #[command(name = "ls", after_help = json_help::<ListOutput>("Examples:
+  ipfs-kit job ls
+  ipfs-kit job ls --state failed"))]
     List {
         /// Only list jobs in this state
         #[arg(long, value_parser = PossibleValuesParser::new(JobState::OF_JOBS))]
@@ -41,7 +41,7 @@ pub enum ControlCommand {
     #[command(after_help = json_help::<JobStatus>("Examples:
   ipfs-kit job status JOB"))]
     Status {
-        /// Job ID, as printed by `job list`
+        /// Job ID, or a unique prefix of it
         id: String,
     },
     /// Wait for a job to end
@@ -51,8 +51,9 @@ Ctrl-C and `--timeout` stop the wait, not the job.
 
 Examples:
   ipfs-kit job wait JOB -o results"))]
+    #[command(alias = "watch")]
     Wait {
-        /// Job ID, as printed by `job list`
+        /// Job ID, or a unique prefix of it
         id: String,
         #[command(flatten)]
         output: OutputArgs,
@@ -63,7 +64,7 @@ Examples:
   ipfs-kit job logs JOB --follow
   ipfs-kit job logs JOB --failed")]
     Logs {
-        /// Job ID, as printed by `job list`
+        /// Job ID, or a unique prefix of it
         id: String,
         /// Keep printing until the job ends
         #[arg(short, long)]
@@ -76,19 +77,22 @@ Examples:
     #[command(after_help = json_help::<Changed>("Examples:
   ipfs-kit job cancel JOB"))]
     Cancel {
-        /// Job ID, as printed by `job list`
+        /// Job ID, or a unique prefix of it
         id: String,
     },
     /// Run the remaining tasks of a failed or cancelled job
     #[command(after_help = json_help::<Changed>("Examples:
   ipfs-kit job retry JOB"))]
     Retry {
-        /// Job ID, as printed by `job list`
+        /// Job ID, or a unique prefix of it
         id: String,
         /// Discard the results so far and run everything again; use it if the job's checkpoint is
         /// lost
         #[arg(long)]
         from_scratch: bool,
+        /// Wait for the job to end; the exit code is 1 unless it completes
+        #[arg(long)]
+        wait: bool,
     },
     /// Remove ended jobs, and release their inputs and results
     #[command(after_help = json_help::<RmOutput>(
@@ -97,10 +101,24 @@ Examples:
 Examples:
   ipfs-kit job rm JOB"))]
     Rm {
-        /// Job IDs, as printed by `job list`
+        /// Job IDs, or unique prefixes of them
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },
+}
+
+impl ControlCommand {
+    fn id_mut(&mut self) -> Option<&mut String> {
+        match self {
+            ControlCommand::Status { id }
+            | ControlCommand::Wait { id, .. }
+            | ControlCommand::Logs { id, .. }
+            | ControlCommand::Cancel { id }
+            | ControlCommand::Retry { id, .. } => Some(id),
+            // `rm` expands its IDs in turn, so that an unknown one stops only those after it.
+            ControlCommand::List { .. } | ControlCommand::Rm { .. } => None,
+        }
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -123,10 +141,20 @@ struct Changed {
     state: JobState,
 }
 
+impl Changed {
+    fn text(&self) -> String {
+        format!("job {} is {}", self.id, self.state.name())
+    }
+}
+
 pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failure> {
     // Outside a cluster, the repo has all that is known about its jobs.
-    let has_repo = context.repo().is_ok_and(|repo| repo.is_dir());
-    let need = if has_repo && is_standalone(context) {
+    let is_missing = context
+        .repo()
+        .is_ok_and(|repo| missing_repo::is_missing(&repo));
+    let need = if is_missing {
+        Need::Read
+    } else if is_standalone(context) {
         Need::Handlers
     } else {
         Need::Daemon
@@ -139,10 +167,14 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
 }
 
 async fn control(
-    command: ControlCommand,
+    mut command: ControlCommand,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
+    if let Some(id) = command.id_mut() {
+        *id = JOBS.expand(client, id).await?;
+    }
+
     match command {
         ControlCommand::List { state } => list(client, context, &state.unwrap_or_default()).await,
         ControlCommand::Status { id } => show(
@@ -161,15 +193,7 @@ async fn control(
                 );
             }
             show(context, &mut job)?;
-
-            let reason = printable(job.error.as_deref().unwrap_or("the job was cancelled"));
-            match job.state {
-                JobState::Completed => Ok(()),
-                _ if job.foreground => Err(Failure::new(reason)),
-                _ => Err(Failure::new(format!(
-                    "{reason}; run `ipfs-kit job retry {id}` to resume it"
-                ))),
-            }
+            require_completed(&job)
         }
         ControlCommand::Logs { id, follow, failed } => {
             let mut logs = client.job_logs(&id, follow, failed).await?;
@@ -186,14 +210,28 @@ async fn control(
             Ok(())
         }
         ControlCommand::Cancel { id } => {
-            change(client, context, "/api/v1/jobs/cancel", &[("id", &id)]).await
+            let job = change(client, "/api/v1/jobs/cancel", &[("id", &id)]).await?;
+            context.show(&job, || job.text())
         }
-        ControlCommand::Retry { id, from_scratch } => {
+        ControlCommand::Retry {
+            id,
+            from_scratch,
+            wait: waits,
+        } => {
             let mut query = vec![("id", id.as_str())];
             if from_scratch {
                 query.push(("from_scratch", "true"));
             }
-            change(client, context, "/api/v1/jobs/retry", &query).await
+            let mut job = change(client, "/api/v1/jobs/retry", &query).await?;
+            if !waits {
+                return context.show(&job, || job.text());
+            }
+
+            let ended = wait(client, context, &id).await?;
+            job.state = ended.state;
+            context.show(&job, || job.text())?;
+            failure::explain(context, Some(&id), &ended.failed);
+            require_completed(&ended)
         }
         ControlCommand::Rm { ids } => remove(client, context, ids).await,
     }
@@ -206,11 +244,13 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
     };
     let mut outcome = Ok(());
     for id in ids {
-        outcome = remove_one(client, context, &id).await;
-        if outcome.is_err() {
-            break;
+        match remove_one(client, context, &id).await {
+            Ok(id) => output.removed.push(id),
+            Err(failure) => {
+                outcome = Err(failure);
+                break;
+            }
         }
-        output.removed.push(id);
     }
 
     if !output.removed.is_empty() {
@@ -221,18 +261,33 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
             .collect();
         context.show(&output, || lines.join("\n"))?;
     }
-    Ok(outcome?)
+    outcome
 }
 
-async fn remove_one(client: &Client, context: &Context, id: &str) -> Result<(), ClientError> {
-    let reply = client.call_kubo("/api/v1/jobs/rm", &[("id", id)]).await?;
+/// Returns the job's whole ID.
+async fn remove_one(client: &Client, context: &Context, id: &str) -> Result<String, Failure> {
+    let id = JOBS.expand(client, id).await?;
+    let reply = client.call_kubo("/api/v1/jobs/rm", &[("id", &id)]).await?;
     if reply.json::<RemovedJob>().await?.foreground {
         context.note(&format!(
             "note: job {id} ran in the foreground, so only its record is removed; `ipfs-kit pin ls` \
              shows the pin on its result, if it has one"
         ));
     }
-    Ok(())
+    Ok(id)
+}
+
+/// Fails unless an ended job is completed.
+fn require_completed(job: &JobStatus) -> Result<(), Failure> {
+    let reason = printable(job.error.as_deref().unwrap_or("the job was cancelled"));
+    match job.state {
+        JobState::Completed => Ok(()),
+        _ if job.foreground => Err(Failure::new(reason)),
+        _ => Err(Failure::new(format!(
+            "{reason}; run `ipfs-kit job retry {}` to resume it",
+            job.id
+        ))),
+    }
 }
 
 fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
@@ -246,12 +301,10 @@ fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
 
 async fn change(
     client: &Client,
-    context: &Context,
     route: &'static str,
     query: &[(&'static str, &str)],
-) -> Result<(), Failure> {
-    let job: Changed = client.call_kubo(route, query).await?.json().await?;
-    context.show(&job, || format!("job {} is {}", job.id, job.state.name()))
+) -> Result<Changed, ClientError> {
+    client.call_kubo(route, query).await?.json().await
 }
 
 async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Failure> {
@@ -265,12 +318,9 @@ async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Fai
     }
 
     context.show(&output, || {
-        output
-            .jobs
-            .iter()
-            .map(report::row)
-            .collect::<Vec<_>>()
-            .join("\n")
+        let heading = context.shows_headings().then(report::heading);
+        let rows = output.jobs.iter().map(report::row);
+        Vec::from_iter(heading.into_iter().chain(rows)).join("\n")
     })
 }
 

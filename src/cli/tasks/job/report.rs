@@ -193,7 +193,16 @@ pub fn status(job: &JobStatus) -> String {
         .join("\n")
 }
 
-/// A job's line in `job list`.
+/// The line above those of [`row`].
+pub fn heading() -> String {
+    let time_width = time::utc(0).len();
+    format!(
+        "{:16} {:9} {:time_width$} {:>11} NAME",
+        "ID", "STATE", "CREATED", "TASKS"
+    )
+}
+
+/// A job's line in `job ls`.
 pub fn row(job: &JobStatus) -> String {
     let state = job.state.name();
     let tasks = format!("{}/{}", job.ended, job.tasks);

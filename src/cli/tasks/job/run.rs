@@ -48,6 +48,11 @@ Examples:
   ipfs-kit job run hash --over CID --reduce word-count
   ipfs-kit job run thumbnail --over dataset:photos@3 --push dataset:thumbs
   ipfs-kit job run --file job.yaml"))]
+// `job pack` and `job wait` share these options, and have the space to show them.
+#[command(mut_args = |arg| match arg.get_id().as_str() {
+    "entry" | "args" | "env" | "requirements" | "delete" => arg.hide_short_help(true),
+    _ => arg,
+})]
 pub struct RunArgs {
     /// The kind of task
     #[arg(required_unless_present_any = ["program", "file"], conflicts_with_all = ["program", "file"])]
@@ -66,10 +71,10 @@ pub struct RunArgs {
     #[arg(long, value_name = "PATH|CID", required_unless_present = "file")]
     over: Option<String>,
     /// Include local files whose names begin with a dot; Zarr metadata is always included
-    #[arg(short = 'H', long)]
+    #[arg(short = 'H', long, hide_short_help = true)]
     hidden: bool,
     /// Read all local files, even those that appear unchanged since the last run
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     rehash: bool,
     #[command(flatten)]
     output: OutputArgs,
@@ -78,9 +83,9 @@ pub struct RunArgs {
     push: Option<String>,
     /// Run the job in the background on the cluster, and print its ID once it no longer needs this
     /// node
-    #[arg(long, conflicts_with_all = ["output", "delete"])]
+    #[arg(long, alias = "no-wait", conflicts_with_all = ["output", "delete"])]
     detach: bool,
-    /// Name of the job in `job list` and `pin ls` [default: its script's]; also the message of a
+    /// Name of the job in `job ls` and `pin ls` [default: its script's]; also the message of a
     /// pushed version
     #[arg(long)]
     name: Option<String>,
@@ -93,50 +98,56 @@ pub struct RunArgs {
         require_equals = true,
         default_missing_value = "true"
     )]
+    #[arg(hide_short_help = true)]
     reuse: Option<bool>,
     /// Run every task again, and replace the results cached for `--reuse`
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     refresh: bool,
     /// Only process files, at any depth, that match a pattern such as '*.jpg' or '2026/**'; may be
     /// repeated
     #[arg(long, value_name = "PATTERN")]
     glob: Vec<String>,
     /// Only run the first stage's task with this entry: a path in the input, or a line of a list
-    #[arg(long, value_name = "ENTRY", conflicts_with = "detach")]
+    #[arg(
+        long,
+        value_name = "ENTRY",
+        conflicts_with = "detach",
+        hide_short_help = true
+    )]
     only: Option<String>,
     /// Run the first stage's program once for each file, with its standard output as the result
     #[arg(long)]
     each: bool,
     /// Add a file or folder to the input of every task; may be repeated
-    #[arg(long, value_name = "NAME=PATH|CID", value_parser = pair)]
+    #[arg(long, value_name = "NAME=PATH|CID", value_parser = pair, hide_short_help = true)]
     with: Vec<(String, String)>,
     /// Number of entries per task; subfolders are not split [default: enough for about 100 tasks,
     /// fewer if entries are large]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     chunk: Option<NonZeroUsize>,
     /// Maximum number of concurrent tasks; 0 runs them on this node, without the cluster [default:
     /// 256, more while tasks are short]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     parallel: Option<usize>,
     /// Add a stage that runs a task kind, or a program such as ./next.sh, in parallel over the
     /// previous results; may be repeated
-    #[arg(long, value_name = "KIND|PATH")]
+    #[arg(long, value_name = "KIND|PATH", hide_short_help = true)]
     then: Vec<String>,
     /// Add a final stage that runs a task kind, or a program such as ./sum.sh, once over all
     /// results
     #[arg(long, value_name = "KIND|PATH")]
     reduce: Option<String>,
     /// Number of times to retry a failed task [default: 0]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     retries: Option<u32>,
     /// A parameter of every task; may be repeated
     #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
     /// Requirement for the workers: a label, cores=N or memory=SIZE; may be repeated
-    #[arg(long, value_name = "NEED", value_parser = need)]
+    #[arg(long, value_name = "NEED", value_parser = need, hide_short_help = true)]
     needs: Vec<String>,
     /// Priority of the job's tasks, as in `task submit` [default: 0]
-    #[arg(long, value_name = "0..255")]
+    #[arg(long, value_name = "0..255", hide_short_help = true)]
     priority: Option<u8>,
 }
 
@@ -374,7 +385,7 @@ async fn foreground(
             .is_ok()
         {}
 
-        let hint = "run it without `--timeout`, and use `ipfs-kit task list` and \
+        let hint = "run it without `--timeout`, and use `ipfs-kit task ls` and \
          `ipfs-kit task explain ID` to see whether tasks are slow or waiting";
         Failure::new(format!(
             "no task has ended for {limit:?}, so the job is cancelled; {hint}"

@@ -272,7 +272,7 @@ async fn submit(
             let last = batch.tasks.len() + order.tasks.len();
             Failure::new(format!(
                 "{cause}\ntasks {first} to {last} of the file may have been accepted, and no \
-                 later one was sent; check `ipfs-kit task list` before you submit them again"
+                 later one was sent; check `ipfs-kit task ls` before you submit them again"
             ))
         };
 

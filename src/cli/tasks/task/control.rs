@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{require_completed, text, with_waiting_line};
+use super::{TASKS, require_completed, text, wait_for_end, with_waiting_line};
 use crate::{
     cli::{Context, Failure, Item, Listing, json_help, output},
     http::{
@@ -37,9 +37,9 @@ pub enum ControlCommand {
 completed tasks sooner if they belong to a job or were submitted with `wait_ms`.
 
 Examples:
-  ipfs-kit task list
-  ipfs-kit task list --state failed"))]
-    #[command(alias = "ls")]
+  ipfs-kit task ls
+  ipfs-kit task ls --state failed"))]
+    #[command(name = "ls")]
     List {
         /// Only list tasks in this state, or all tasks [default: unfinished tasks]
         #[arg(long, value_parser = PossibleValuesParser::new(STATES), hide_possible_values = false)]
@@ -51,8 +51,9 @@ Examples:
 
 Examples:
   ipfs-kit task watch ID"))]
+    #[command(alias = "wait")]
     Watch {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
     },
     /// Print the log of a task's program
@@ -65,7 +66,7 @@ Examples:
   ipfs-kit task logs ID --follow"
     )]
     Logs {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
         /// Keep printing until the task ends
         #[arg(short, long)]
@@ -75,7 +76,7 @@ Examples:
     #[command(after_help = json_help::<ExplainReply>("Examples:
   ipfs-kit task explain ID"))]
     Explain {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
     },
     /// Cancel an unfinished task
@@ -85,7 +86,7 @@ Examples:
 Examples:
   ipfs-kit task cancel ID"))]
     Cancel {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
     },
     /// Resubmit an ended task as a new task
@@ -95,9 +96,25 @@ Examples:
 Examples:
   ipfs-kit task retry ID"))]
     Retry {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
+        /// Wait for the new task to end; the exit code is 1 unless it completes
+        #[arg(long)]
+        wait: bool,
     },
+}
+
+impl ControlCommand {
+    fn id_mut(&mut self) -> Option<&mut String> {
+        match self {
+            ControlCommand::List { .. } => None,
+            ControlCommand::Watch { id }
+            | ControlCommand::Logs { id, .. }
+            | ControlCommand::Explain { id }
+            | ControlCommand::Cancel { id }
+            | ControlCommand::Retry { id, .. } => Some(id),
+        }
+    }
 }
 
 impl Item for TaskReply {
@@ -122,11 +139,14 @@ impl Item for TaskChange {
 }
 
 pub async fn run(
-    command: ControlCommand,
+    mut command: ControlCommand,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
     let answer = "a master's answer";
+    if let Some(id) = command.id_mut() {
+        *id = TASKS.expand(client, id).await?;
+    }
 
     match command {
         ControlCommand::List { state } => list(client, context, state.as_deref()).await,
@@ -145,12 +165,18 @@ pub async fn run(
             let reply = with_waiting_line(context, answer, cancelling).await?;
             context.show(&reply, || text(&reply.task))
         }
-        ControlCommand::Retry { id } => {
+        ControlCommand::Retry { id, wait } => {
             let body = json!({"id": id});
             let submitting = client.post_json::<TaskReport>("/api/v1/tasks/retry", &body);
             let reply =
                 with_waiting_line(context, "a master to accept the task", submitting).await?;
-            context.show(&reply, || text(&reply.task))
+            if !wait {
+                return context.show(&reply, || text(&reply.task));
+            }
+
+            let ended = wait_for_end(client, context, &reply.task.id).await?;
+            context.show(&TaskReport::from(ended.clone()), || text(&ended))?;
+            require_completed(ended)
         }
     }
 }
@@ -170,6 +196,9 @@ fn explanation(reply: &ExplainReply) -> String {
 
 async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result<(), Failure> {
     let mut listing = Listing::new(context);
+    if context.shows_headings() {
+        listing.remark(&format!("{:53} {:9} KIND\n", "ID", "STATE"));
+    }
     let mut after = None::<String>;
 
     loop {

@@ -12,6 +12,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::short_id::TASKS;
 use control::ControlCommand;
 
 use crate::{
@@ -105,7 +106,7 @@ Examples:
     #[command(after_help = json_help::<TaskReport>("Examples:
   ipfs-kit task status ID"))]
     Status {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
     },
     /// Print or save a task's result
@@ -116,7 +117,7 @@ Examples:
   ipfs-kit task result ID
   ipfs-kit task result ID -o counted.json"))]
     Result {
-        /// Task ID, as printed by `task submit`
+        /// Task ID, or a unique prefix of it
         id: String,
         /// Write the result to this path [default: standard output]
         #[arg(short, long, value_name = "PATH")]
@@ -230,6 +231,7 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
         }
         TaskCommand::Batch(args) => batch::run(args, client, context).await,
         TaskCommand::Status { id } => {
+            let id = TASKS.expand(client, &id).await?;
             let mut report =
                 with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
             report.task = with_cid_base(report.task, context)?;
@@ -247,7 +249,10 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
             }
             Ok(())
         }
-        TaskCommand::Result { id, output } => result(client, &id, output, context).await,
+        TaskCommand::Result { id, output } => {
+            let id = TASKS.expand(client, &id).await?;
+            result(client, &id, output, context).await
+        }
         TaskCommand::Control(command) => control::run(command, client, context).await,
     }
 }

@@ -1,0 +1,73 @@
+//! What a command does when its repo does not exist yet. No command needs `init` first, and only
+//! those that store something create a repo at a folder that the user has named.
+
+use std::{fs, path::Path};
+
+use tempfile::TempDir;
+
+use super::{Context, Failure, Need, output};
+use crate::store::repo::VERSION_FILE;
+
+/// Whether `folder` has no repo. If it cannot be read, opening the repo reports why.
+pub fn is_missing(folder: &Path) -> bool {
+    matches!(folder.join(VERSION_FILE).try_exists(), Ok(false))
+}
+
+/// Prepares for opening the missing repo in `folder`. For a command that only reads, returns a
+/// temporary folder to open in its place.
+pub fn prepare(context: &Context, need: Need, folder: &Path) -> Result<Option<TempDir>, Failure> {
+    if need == Need::Read {
+        let text = format!(
+            "there is no repo at {}, so this command reads an empty one",
+            folder.display()
+        );
+        if context.has_explicit_repo() {
+            output::warn(&text);
+        } else {
+            context.note(&format!("note: {text}"));
+        }
+
+        let empty = tempfile::tempdir()
+            .map_err(|e| Failure::new(format!("failed to create a temporary repo: {e}")))?;
+        return Ok(Some(empty));
+    }
+
+    if need == Need::Repo && context.has_explicit_repo() && !is_meant_for_repo(folder) {
+        return Err(error(folder));
+    }
+    note_creation(context, folder);
+    Ok(None)
+}
+
+pub fn note_creation(context: &Context, folder: &Path) {
+    context.note(&format!(
+        "note: creating the repo {}, which keeps this node's identity, content and results of jobs",
+        folder.display()
+    ));
+}
+
+/// Fails if there is no repo in `folder`, for commands that repair or convert one.
+pub fn refuse(folder: &Path) -> Result<(), Failure> {
+    if is_missing(folder) {
+        return Err(error(folder));
+    }
+    Ok(())
+}
+
+fn error(folder: &Path) -> Failure {
+    Failure::new(format!(
+        "there is no repo at {}, and this command is about an existing one; check `--repo` and \
+         $IPFS_KIT_PATH",
+        folder.display()
+    ))
+}
+
+/// Whether `folder` exists and has nothing but settings, as a new volume does.
+fn is_meant_for_repo(folder: &Path) -> bool {
+    fs::read_dir(folder).is_ok_and(|entries| {
+        entries.flatten().all(|entry| {
+            let name = entry.file_name();
+            name == "lost+found" || name.to_string_lossy().starts_with("config.")
+        })
+    })
+}
