@@ -8,7 +8,10 @@ export const short = (id: string) => (id.length > 18 ? `${id.slice(0, 8)}…${id
 export const clock = (time: number | string) => new Date(time).toLocaleTimeString('en-GB')
 export const date = (time: number | string) =>
   new Date(time).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' })
-/** The node's messages begin in lower case. Those that begin with a name or a key stay as they are. */
+/**
+ * The node's messages begin in lower case. Those that begin with an ID or a key stay as they are.
+ * A name looks like a word: call it before `withNames`, and not for a task's error, which begins with its program.
+ */
 export const sentence = (text: string) => text.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase())
 export const reason = (error: unknown) =>
   sentence(error instanceof Error ? error.message.replace(/^\d+ - [\w ]+: /, '') : String(error))

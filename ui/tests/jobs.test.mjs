@@ -1,7 +1,8 @@
 // Failed jobs, logs and the pages of members: on a lone peer, which then founds a cluster. The tests build on each other.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { randomBytes } from 'node:crypto'
+import { mkdtempSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
@@ -58,6 +59,7 @@ const card = (name) => page.getByRole('region', { name, exact: true })
 const logLines = async () => (await card('Log').locator('pre').textContent()).trimEnd().split('\n')
 const idOf = async (daemon) => JSON.parse(await daemon.run('id', '--format', 'json')).id
 const parseAll = ['job', 'run', '--program', join(scripts, 'parse.py'), '--each', '--over', inputs]
+const runnerToken = await master.run('auth', 'create', 'runner', '--scope', 'read,tasks')
 const oneFile = await master.run('add', '-rQ', folder('one', { 'only.txt': 'text' }))
 
 /** Checks the page of a job of parse.py, and returns the command that it offers. */
@@ -86,9 +88,14 @@ async function checkExplanation(name) {
   return command
 }
 
-/** Pastes a command into a shell, and checks that it fails on the one input. */
+/** Pastes a command into the shell of a user without a repo, and checks that it fails on the one input. */
 async function checkRepeats(command) {
-  const env = { ...master.env, PATH: `${dirname(binary)}:${process.env.PATH}` }
+  assert.ok(command.includes(`--api-url ${master.url}`), command)
+  const env = {
+    PATH: `${dirname(binary)}:${process.env.PATH}`,
+    HOME: mkdtempSync(join(scratch, 'home-')),
+    IPFS_KIT_API_TOKEN: runnerToken,
+  }
   const { stderr } = await promisify(execFile)('sh', ['-c', command], { env, cwd: scratch }).catch((error) => error)
   assert.match(stderr, /ValueError.*'seven'/)
   assert.doesNotMatch(stderr, /eight/)
@@ -101,6 +108,16 @@ step('a lone peer lists a job of the command line, whose page says why it failed
   await ui.figure('State', 'failed')
   assert.equal(await ui.button('Retry').count(), 0)
   await checkRepeats(command)
+  await why.getByText('tasks.program_authors').waitFor()
+})
+
+step('an error begins with the program’s name as it is', async () => {
+  const program = join(folder('named', { 'my parse.sh': '#!/bin/sh\nexit 3\n' }), 'my parse.sh')
+  await assert.rejects(master.run('job', 'run', '--program', program, '--over', oneFile))
+  await ui.visit('jobs')
+  await ui.follow('my parse.sh')
+  assert.match(await why.getByText('exit status 3').innerText(), /^my parse\.sh /)
+  await ui.inspect('named-program')
 })
 
 step('the lines of a list are no links', async () => {
@@ -251,6 +268,7 @@ step('a member’s page has its tasks, copies, space and events', async () => {
   await ui.press('Measure its blocks')
   await ui.row('Pinned or held', /\d \w?i?B/).waitFor()
   await ui.inspect('member')
+  assert.match(await card('Space and load').innerText(), /results of tasks/)
   assert.equal(measurements.length, 1)
 
   await ui.press('Drain')
@@ -301,6 +319,21 @@ step('a leecher, and an ID of no member', async () => {
   await ui.see('None about this member')
   await ui.see('The cluster has no member with this ID')
   await ui.inspect('unknown-member')
+})
+
+step('a member’s page says which copies it lacks', async () => {
+  const small = await new Daemon('small', { STORAGE_MAX: '8MiB' }).join(master, 'worker')
+  for (const [name, size] of Object.entries({ fits: 100, 'too-large': 12_000_000 })) {
+    const cid = await master.run('add', '-Q', join(folder('sizes', { [name]: randomBytes(size) }), name))
+    await master.run('cluster', 'pin', 'add', cid, '--name', name, '--copies', '3')
+  }
+
+  await ui.visit(`members?id=${await idOf(small)}`)
+  const copyOf = (name) => ui.row(name).getByRole('cell').nth(2)
+  await copyOf('too-large').getByText('failed', { exact: true }).waitFor()
+  await copyOf('too-large').getByText('Not enough space').waitFor()
+  await copyOf('fits').getByText('pinned').waitFor()
+  await ui.inspect('failed-copy')
 })
 
 step('a lost member', async () => {

@@ -3,6 +3,7 @@ import type { DirectoryEntry } from 'ipfs-kit-sdk'
 import { EyeOff } from 'lucide-preact'
 import { date, shellWord } from '../../format'
 import { Empty, Snippet } from '../../parts/basics'
+import { API_OPTION, TokenNote } from '../../parts/command'
 import { Field, ask } from '../../parts/dialog'
 import { type Query, useQuery } from '../../state/query'
 import { api, isLoopback, useSession } from '../../state/session'
@@ -57,7 +58,8 @@ export const below = (folderLink: string, path: string) =>
 export const NoGateway = ({ path }: { path: string }) => (
   <Empty icon={EyeOff} title="Previews need the gateway">
     <p>Set gateway.address and restart the daemon, or fetch the file with:</p>
-    <Snippet text={`ipfs-kit get ${shellWord(path)}`} />
+    <Snippet text={`ipfs-kit get ${shellWord(path)} ${API_OPTION}`} />
+    <TokenNote scopes={['read']} />
   </Empty>
 )
 

@@ -1,8 +1,9 @@
 /** Why a job has failed: the input, the end of its log, and the command that repeats it. */
 import type { Schemas } from 'ipfs-kit-sdk'
 import { useLayoutEffect, useRef } from 'preact/hooks'
-import { count, plural, sentence, short } from '../../format'
+import { count, plural, short } from '../../format'
 import { Card, Snippet } from '../../parts/basics'
+import { API_OPTION, TokenNote } from '../../parts/command'
 import { PagedTable } from '../../parts/table'
 import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
@@ -53,6 +54,24 @@ function LogEnd({ text }: { text: string }) {
   )
 }
 
+function Repeat({ command }: { command: string }) {
+  return (
+    <div class="field">
+      <h3>Run this input again</h3>
+      <Snippet text={command.replace(/^ipfs-kit job run/, (start) => `${start} ${API_OPTION}`)} />
+      <small>
+        It runs on the node of this dashboard alone, wherever you paste it.{' '}
+        {command.includes(' --program ') && (
+          <>
+            That node must allow programs by its setting <code>tasks.program_authors</code>.
+          </>
+        )}
+      </small>
+      <TokenNote scopes={['read', 'tasks']} />
+    </div>
+  )
+}
+
 function Explanation({ failure, hasTaskPages }: { failure: Failure; hasTaskPages: boolean }) {
   const { withNames } = useLive()
   const { id, entries, error, log, repeat } = failure
@@ -65,19 +84,14 @@ function Explanation({ failure, hasTaskPages }: { failure: Failure; hasTaskPages
         </h2>
         {id && hasTaskPages && <a href={href('jobs', { task: id })}>Open the task</a>}
       </header>
-      <p>{sentence(withNames(error))}</p>
+      <p>{withNames(error)}</p>
       {log && (
         <div>
           <h3>The end of its log</h3>
           <LogEnd text={log} />
         </div>
       )}
-      {repeat && (
-        <div>
-          <h3>Run this input again on your machine</h3>
-          <Snippet text={repeat} />
-        </div>
-      )}
+      {repeat && <Repeat command={repeat} />}
     </div>
   )
 }

@@ -90,7 +90,7 @@ export function Job({ id }: { id: string }) {
       <Loaded query={query}>
         {(job) => (
           <>
-            {job.error && <Notice tone="bad">{sentence(withNames(job.error))}</Notice>}
+            {job.error && <Notice tone="bad">{withNames(job.error)}</Notice>}
             {job.failed.length > 0 && <Failures job={job} />}
             {job.foreground && !job.ended_ms && (
               <Notice tone="busy" icon={Info}>
@@ -101,7 +101,7 @@ export function Job({ id }: { id: string }) {
             )}
             {[job.waiting ?? [], job.notes].flat().map((note) => (
               <Notice key={note} tone="busy" icon={Info}>
-                {sentence(withNames(note))}
+                {withNames(sentence(note))}
               </Notice>
             ))}
             <div class="figures">

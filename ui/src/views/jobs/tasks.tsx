@@ -149,10 +149,10 @@ export function Task({ id }: { id: string }) {
       <Loaded query={query}>
         {({ state, error, waiting, worker, author, attempts, accepted_ms, changed_ms }) => (
           <>
-            {error && <Notice tone="bad">{sentence(withNames(error))}</Notice>}
+            {error && <Notice tone="bad">{withNames(error)}</Notice>}
             {waiting && (
               <Notice tone="busy" icon={Info}>
-                {sentence(withNames(waiting))}
+                {withNames(sentence(waiting))}
               </Notice>
             )}
             <div class="figures">

@@ -141,7 +141,7 @@ function MasterOrWorker({ member }: { member: Member }) {
     <>
       {alerts.map(({ message, since_ms }) => (
         <Notice key={message} tone="warn">
-          {sentence(withNames(message))} (since {date(since_ms)})
+          {withNames(sentence(message))} (since {date(since_ms)})
         </Notice>
       ))}
       <div class="figures">

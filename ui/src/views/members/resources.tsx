@@ -80,8 +80,9 @@ function Stored({ time, usage, unmeasured }: Measurement) {
         columns={{ Blocks: ([title]) => title, Size: ([, size]) => bytes(size) }}
       />
       <small>
-        Measured at {clock(time)}. It has {plural(usage.roots, 'complete copy', 'complete copies')},{' '}
-        {bytes(usage.bytes)} in all. {unmeasured > 0 && `The cluster could not measure ${plural(unmeasured, 'pin')}.`}
+        Measured at {clock(time)}. It stores {plural(usage.roots, 'item')} for the cluster, {bytes(usage.bytes)} in all.
+        Items are complete copies of pins (also those of jobs), parts of large pins, and results of tasks.{' '}
+        {unmeasured > 0 && `The cluster could not measure ${plural(unmeasured, 'pin')}.`}
       </small>
     </>
   )

@@ -1,9 +1,11 @@
 /** What the cluster has assigned to one member: tasks and copies. */
+import type { Schemas } from 'ipfs-kit-sdk'
 import { ListChecks, Pin } from 'lucide-preact'
 import { useState } from 'preact/hooks'
-import { date, short } from '../../format'
+import { date, sentence, short } from '../../format'
 import { Badge, Card, Empty, Id, Loaded } from '../../parts/basics'
 import { Pager, Table, usePages } from '../../parts/table'
+import { useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { href } from '../../state/route'
 import { api } from '../../state/session'
@@ -13,6 +15,8 @@ import { Owner, pinName } from '../pins/owners'
 const PAGE_ROWS = 10
 /** The API lists no more tasks of a member. */
 const MAX_TASKS = 100
+/** Not after each event, because a read takes a request for each row. */
+const STATUS_POLLING = { everyMs: 3000 }
 
 export function MemberTasks({ peer }: { peer: string }) {
   const pages = usePages<number>()
@@ -66,12 +70,43 @@ async function readCopies(member: string, withJobs: boolean, after: string | und
   return { pins, next: after }
 }
 
+/** The list of pins counts their copies, but does not say which members have them. One request for each pin does. */
+function useStatuses(pins: Schemas['ClusterPin'][] = []) {
+  const read = async (signal: AbortSignal) => {
+    const statuses = new Map<string, Schemas['ReplicasReply'] | null>()
+    for (const cid of new Set(pins.map(({ cid }) => cid))) {
+      const status = api.call('GET /api/v2/cluster/pins/status', { query: { cid }, signal })
+      statuses.set(cid, await status.catch(() => null))
+    }
+    return statuses
+  }
+  return useQuery(read, [pins.map(({ cid, complete }) => [cid, complete])], STATUS_POLLING).data
+}
+
+/** `status` is undefined while it loads, and null if it could not be read. */
+function OwnCopy({ peer, status }: { peer: string; status?: Schemas['ReplicasReply'] | null }) {
+  const { withNames } = useLive()
+  if (!status) return <span class="muted">{status === null ? 'unknown' : '…'}</span>
+
+  const copy = status.copies.find((copy) => copy.peer === peer)
+  // The copies of a spread pin are those of one part.
+  if (status.parts && (!copy || copy.state === 'pinned')) return <span class="muted">spread in parts</span>
+  if (!copy) return <span class="muted">none</span>
+  return (
+    <>
+      <Badge state={copy.state} />
+      {copy.reason && <small>{withNames(sentence(copy.reason))}</small>}
+    </>
+  )
+}
+
 export function MemberCopies({ peer }: { peer: string }) {
   const [withJobs, setWithJobs] = useState(false)
   const pages = usePages<string>(withJobs)
   const query = useQuery((signal) => readCopies(peer, withJobs, pages.after, signal), [peer, withJobs, pages.after], {
     on: /^(cluster_pin|copy)\./,
   })
+  const statuses = useStatuses(query.data?.pins)
 
   const choice = (
     <label class="checkbox">
@@ -98,6 +133,7 @@ export function MemberCopies({ peer }: { peer: string }) {
                 </>
               ),
               CID: ({ cid }) => <Id id={cid} />,
+              'Its copy': ({ cid }) => <OwnCopy peer={peer} status={statuses?.get(cid)} />,
               'State of the pin': ({ state }) => state && <Badge state={state} />,
               'Copies in the cluster': ({ complete, target }) => `${complete} of ${target}`,
             }}

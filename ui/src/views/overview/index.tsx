@@ -115,7 +115,7 @@ function ClusterHealth({ cluster }: { cluster: Cluster }) {
     <ul>
       {problems.map((text) => (
         <li key={text}>
-          {sentence(withNames(text))}
+          {withNames(sentence(text))}
           {since.get(text)}
         </li>
       ))}

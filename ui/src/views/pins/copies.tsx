@@ -66,7 +66,7 @@ export function Copies({ cid }: { cid: string }) {
             )}
             {notes.map((note) => (
               <Notice key={note} tone="warn" title={shared_buckets.length ? 'No copy outside one bucket' : undefined}>
-                {sentence(withNames(note))}
+                {withNames(sentence(note))}
               </Notice>
             ))}
             <Card
@@ -85,7 +85,7 @@ export function Copies({ cid }: { cid: string }) {
                   Zone: copies.some(({ zone }) => zone) && (({ zone }) => zone),
                   State: ({ state }) => <Badge state={state} />,
                   'Depends on': copies.some(({ buckets }) => buckets?.length) && (({ buckets }) => buckets?.join(', ')),
-                  Details: ({ state, reason }) => (reason ? sentence(withNames(reason)) : EXPLANATIONS[state]),
+                  Details: ({ state, reason }) => (reason ? withNames(sentence(reason)) : EXPLANATIONS[state]),
                 }}
               />
             </Card>

@@ -52,13 +52,13 @@ function ClusterCopies({ version: { id } }: { version: Version }) {
                 <div key={peer} class="named holder">
                   <div>
                     <a href={href('members', { id: peer })}>{nameOf(peer)}</a>
-                    {reason && <small>{sentence(withNames(reason))}</small>}
+                    {reason && <small>{withNames(sentence(reason))}</small>}
                   </div>
                   <Badge state={state} />
                 </div>
               ))}
               {notes.map((note) => (
-                <small key={note}>{sentence(withNames(note))}</small>
+                <small key={note}>{withNames(sentence(note))}</small>
               ))}
             </>
           )

@@ -2,8 +2,9 @@
 import { useState } from 'preact/hooks'
 import { shellWord } from '../../format'
 import { Card, Snippet } from '../../parts/basics'
+import { API_OPTION, TokenNote } from '../../parts/command'
 import { useQuery } from '../../state/query'
-import { api, useSession } from '../../state/session'
+import { api } from '../../state/session'
 import { stat } from '../files/paths'
 import { type Version, split } from './links'
 
@@ -26,7 +27,7 @@ function linesFor({ reference }: Version, selector: string, isFolder: boolean): 
     `endpoint=${pythonText(`${api.url}/hf`)}`,
   ]
   return {
-    Shell: `ipfs-kit ${kind} pull ${shellWord(exact)} --api-url ${shellWord(api.url)}`,
+    Shell: `ipfs-kit ${kind} pull ${shellWord(exact)} ${API_OPTION}`,
     Python: [
       'from ipfs_kit_sdk import IPFSClient',
       `client = IPFSClient(api_url=${pythonText(api.url)})`,
@@ -40,7 +41,6 @@ function linesFor({ reference }: Version, selector: string, isFolder: boolean): 
 }
 
 export function Usage({ version, selector }: { version: Version; selector: string }) {
-  const { tokenName } = useSession()
   const [chosen, choose] = useState('Shell')
   const root = useQuery((signal) => stat(`/ipfs/${version.cid}`, signal), [version.cid], { once: true })
   const lines = linesFor(version, selector, root.data?.type === 'directory')
@@ -58,11 +58,7 @@ export function Usage({ version, selector }: { version: Version; selector: strin
       }
     >
       <Snippet text={lines[chosen] ?? ''} />
-      {tokenName && (
-        <small>
-          Put a token with the scope read into <code>{chosen === HUB ? 'HF_TOKEN' : 'IPFS_KIT_API_TOKEN'}</code>.
-        </small>
-      )}
+      <TokenNote scopes={['read']} variable={chosen === HUB ? 'HF_TOKEN' : undefined} />
     </Card>
   )
 }
