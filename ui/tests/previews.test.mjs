@@ -157,6 +157,43 @@ for (const mode of ['open', 'private']) {
     }
   })
 
+  step('Parquet’s pages are not requested again for the next rows', async () => {
+    for (const writer of ['pyarrow', 'polars', 'duckdb']) {
+      await show(`parquet/large-${writer}.parquet`)
+      await rowsFrom(1)
+      const before = bytesRead()
+      await ui.press('Next')
+      assert.deepEqual((await rowsFrom(51))[0], ['50', parquetRows[50][3]])
+      await ui.press('Previous')
+      await rowsFrom(1)
+      assert.equal(bytesRead(), before, writer)
+    }
+  })
+
+  step('Parquet with infinite dates and times in UTC', async () => {
+    await show('parquet/times.parquet')
+    assert.deepEqual(await rowsFrom(1), [['infinity', '-infinity', 'infinity', '-infinity', '23:02:03', '01:02:03']])
+    assert.deepEqual((await grid.locator('th small').allTextContents()).slice(-2), ['time[µs, UTC]', 'time[µs]'])
+    await inspect('parquet-times')
+  })
+
+  step('quotes hide no rows without a note', async () => {
+    await show('damaged/stray.tsv')
+    const texts = async () => (await rowsFrom(1)).map(([, text]) => text)
+    assert.deepEqual(await texts(), ['"Hello" he said', '"unclosed quote', 'third', 'fourth"', 'fifth'])
+    await ui.see('Row 1 and 1 more on this page: a quote is not closed')
+    await inspect('stray-quotes')
+
+    await show('damaged/joined.tsv')
+    await ui.see('Row 1: quotes join several lines')
+    assert.deepEqual(await texts(), ['unclosed quote\n2\tsecond\n3\tthird', 'fourth'])
+
+    await show('damaged/mixed.csv')
+    await ui.see('Row 3: quotes join several lines')
+    assert.deepEqual(await texts(), ['"Hello" he said', 'a, b', 'two\nlines'])
+    await inspect('joined-lines')
+  })
+
   step('CSV as spreadsheets save it', async () => {
     for (const [name, [, facts]] of Object.entries(SHEETS)) {
       await show(`tables/${name}`)
@@ -356,12 +393,13 @@ for (const mode of ['open', 'private']) {
 test(
   'a table continues after its gateway was away',
   ui.step(async () => {
-    await show('parquet/pyarrow.parquet')
+    await show('parquet/large-pyarrow.parquet')
     await rowsFrom(1)
     await page.context().setOffline(true)
-    await ui.press('Next')
+    await page.getByLabel('Go to row').fill('90001')
+    await page.keyboard.press('Enter')
     await ui.see('This browser cannot reach the gateway')
     await page.context().setOffline(false)
-    assert.deepEqual(await rowsFrom(51), parquetRows.slice(50, 100))
+    assert.equal((await rowsFrom(90_001))[0][0], '90000')
   }, /net::ERR_/),
 )

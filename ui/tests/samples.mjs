@@ -154,6 +154,9 @@ export function writeSamples(outside) {
     ].join('\r\n'),
 
     'damaged/uneven.csv': `a,b\n1\n2,"open\n3,x,extra\n4,${'y'.repeat(3000)}\n`,
+    'damaged/stray.tsv': 'id\ttext\n1\t"Hello" he said\n2\t"unclosed quote\n3\tthird\n4\tfourth"\n5\tfifth\n',
+    'damaged/joined.tsv': 'id\ttext\n1\t"unclosed quote\n2\tsecond\n3\tthird"\n4\tfourth\n',
+    'damaged/mixed.csv': 'id,text\n1,"Hello" he said\n2,"a, b"\n3,"two\nlines"\n',
     'damaged/binary.csv': Buffer.alloc(1000),
     'damaged/endless.csv': `a,b\n1,2\n${'x'.repeat(5 * MiB)}`,
     'damaged/wide.csv': `${numbers(5000)}\n${numbers(5000)}\n`,

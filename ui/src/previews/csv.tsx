@@ -15,7 +15,13 @@ interface Row {
   /** Those that are shown. */
   values: string[]
   width: number
-  hasStrayQuote: boolean
+  /** `stray` quotes are read as text. `joining` ones make one row of lines that may be meant as several. */
+  quotes?: 'stray' | 'joining'
+}
+
+const QUOTE_NOTES = {
+  stray: 'a quote is not closed at the end of its cell, so the quotes of that line were read as text.',
+  joining: 'quotes join several lines into one row. View the file as text to see its lines.',
 }
 
 function parse(text: string, delimiter: string, rows: number, extent: Extent): Parsed {
@@ -44,6 +50,8 @@ const isNumber = (value: string) => /^[-+]?\d[\d.,]{0,40}(e[-+]?\d+)?$/i.test(va
 export class Csv implements Format<Row> {
   private delimiter?: string
   private header?: Row
+  /** Whether a row so far has shown that the file's writer does not escape quotes. */
+  private hasStrayQuotes = false
 
   find(text: string, extent: Extent): Found<Row> | undefined {
     // In a single column, a blank line is a row without a value.
@@ -58,7 +66,7 @@ export class Csv implements Format<Row> {
     }
 
     const delimiter = this.delimiter ?? guessDelimiter(text, extent) ?? ','
-    const found = findRow(text, delimiter, extent)
+    const found = this.findRow(text, delimiter, extent)
     if (!found || this.header) return found
 
     this.delimiter = delimiter
@@ -75,10 +83,12 @@ export class Csv implements Format<Row> {
 
     const notes = []
     const uneven = numbersOf((row) => row.width !== named)
-    const misquoted = numbersOf((row) => row.hasStrayQuote)
     if (uneven.length) notes.push(`${rowsNamed(uneven)}: not the ${plural(named, 'cell')} that the first line has.`)
-    if (header?.hasStrayQuote) notes.push('The first line: a quote is not closed, so quotes were read as text.')
-    if (misquoted.length) notes.push(`${rowsNamed(misquoted)}: a quote is not closed, so quotes were read as text.`)
+    if (header?.quotes) notes.push(`The first line: ${QUOTE_NOTES[header.quotes]}`)
+    for (const [quotes, note] of Object.entries(QUOTE_NOTES)) {
+      const numbers = numbersOf((row) => row.quotes === quotes)
+      if (numbers.length) notes.push(`${rowsNamed(numbers)}: ${note}`)
+    }
     if (width > MAX_COLUMNS) notes.push(columnsCut(width))
 
     return {
@@ -90,22 +100,35 @@ export class Csv implements Format<Row> {
       notes,
     }
   }
-}
 
-function findRow(text: string, delimiter: string, extent: Extent): Required<Found<Row>> | undefined {
-  const row = (values: string[], hasStrayQuote: boolean): Row => ({
-    values: values.slice(0, MAX_COLUMNS),
-    width: values.length,
-    hasStrayQuote,
-  })
+  private findRow(text: string, delimiter: string, extent: Extent): Required<Found<Row>> | undefined {
+    const row = (values: string[], quotes?: Row['quotes']): Row => ({
+      values: values.slice(0, MAX_COLUMNS),
+      width: values.length,
+      quotes,
+    })
 
-  const { data, errors, meta } = parse(text, delimiter, 1, extent)
-  if (data[0] && !errors.length) return { record: row(data[0], false), length: meta.cursor }
-  if (!data[0] && extent === 'part') return undefined
+    const { data, errors, meta } = parse(text, delimiter, 1, extent)
+    const [values] = data
+    if (!values && extent === 'part') return undefined
 
-  // A stray quote would swallow the lines that follow.
-  const line = firstLine(text, extent)
-  return line && { record: row(line.record.split(delimiter), true), length: line.length }
+    if (values && !errors.length) {
+      const length = meta.cursor
+      const lines = text.slice(0, length).replace(/\n$/, '').split('\n')
+      if (lines.length === 1) return { record: row(values), length }
+
+      // Two stray quotes look like one cell with line breaks. It takes both signs to read them as text.
+      const width = this.header?.width ?? values.length
+      const looksLikeRows = lines.every((line) => !line || line.split(delimiter).length === width)
+      if (!looksLikeRows && !this.hasStrayQuotes) return { record: row(values), length }
+      if (!looksLikeRows || !this.hasStrayQuotes) return { record: row(values, 'joining'), length }
+    }
+
+    // A stray quote would swallow the lines that follow.
+    this.hasStrayQuotes = true
+    const line = firstLine(text, extent)
+    return line && { record: row(line.record.split(delimiter), 'stray'), length: line.length }
+  }
 }
 
 export function CsvTable({ file }: { file: RemoteFile }) {

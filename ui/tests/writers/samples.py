@@ -95,6 +95,11 @@ def write_extremes() -> None:
     pq.write_table(pa.table({f"c{index}": [index] for index in range(150)}), "wide.parquet")
     pq.write_table(pa.table({"id": pa.array([], pa.int8())}), "empty.parquet")
 
+    duckdb.sql("""
+        select 'infinity'::timestamp as never, '-infinity'::timestamptz as always, 'infinity'::date as last,
+            '-infinity'::date as first, timetz '01:02:03+02' as zoned, time '01:02:03' as plain
+    """).write_parquet("times.parquet")
+
     # Of 300 MiB, in a file of some kilobytes.
     cells = pa.table({"id": [1], "long": ["x" * 5000], "huge": [bytes(300 * 2**20)]})
     pq.write_table(cells, "huge-cell.parquet", compression="zstd", use_dictionary=False, write_statistics=False)

@@ -13,7 +13,7 @@ import { GatewayError, type RemoteFile } from '../file'
 import { type Cell, MAX_COLUMNS, type RowPage, type Rows, cell, columnsCut } from '../rows'
 import { DataTable } from '../table'
 import { Chunk } from './chunk'
-import { Budget, LimitError, Source } from './source'
+import { Budget, LimitError, RangeCache, Source } from './source'
 import { structLength } from './thrift'
 import { cellOf, presenterOf, typeOf } from './values'
 
@@ -101,6 +101,7 @@ export class ParquetRows implements Rows {
   private footer?: Footer
   /** By row group and leaf. They remember where their pages are. */
   private readonly chunks = new Map<string, Chunk>()
+  private readonly cache = new RangeCache()
 
   constructor(private readonly file: RemoteFile) {}
 
@@ -116,7 +117,8 @@ export class ParquetRows implements Rows {
     const waiting = shown.entries()
     const readColumns = async () => {
       for (const [index, column] of waiting) {
-        const source = new Source(this.file, signal, reads, new Budget(MAX_COLUMN_MEMORY_BYTES, 'of memory'))
+        const memory = new Budget(MAX_COLUMN_MEMORY_BYTES, 'of memory')
+        const source = new Source(this.file, this.cache, signal, reads, memory)
         const cells = await this.readColumn(metadata, column, parts, source).catch((error: Error) => {
           if (error instanceof GatewayError || signal.aborted) throw error
           const problem = error instanceof LimitError ? 'is not shown' : 'is damaged'

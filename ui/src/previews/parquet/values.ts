@@ -107,11 +107,20 @@ function integerType(bits: number, isSigned: boolean): Type {
   return { name: `${isSigned ? '' : 'u'}int${bits}`, kind: 'number', write }
 }
 
+/** DuckDB writes an infinite date or timestamp as the greatest integer of its bits, or as the negative of that. */
+function infinity(value: number | bigint, bits: 32n | 64n): string | undefined {
+  const greatest = 2n ** (bits - 1n) - 1n
+  if (BigInt(value) === greatest) return 'infinity'
+  return BigInt(value) === -greatest ? '-infinity' : undefined
+}
+
 function timeType(name: string, unit: TimeUnit, isUtc: boolean): Type {
   const write = name === 'time' ? time : timestamp
+  // In nanoseconds those integers are real dates, pandas' `Timestamp.max` and `Timestamp.min`.
+  const mayBeInfinite = name === 'timestamp' && unit !== 'NANOS'
   return {
-    name: `${name}[${UNITS[unit].name}${isUtc && name !== 'time' ? ', UTC' : ''}]`,
-    write: (value: number | bigint) => write(BigInt(value), unit),
+    name: `${name}[${UNITS[unit].name}${isUtc ? ', UTC' : ''}]`,
+    write: (value: number | bigint) => (mayBeInfinite && infinity(value, 64n)) || write(BigInt(value), unit),
   }
 }
 
@@ -128,13 +137,14 @@ function leafType(element: SchemaElement): Type {
   }
   if (logical?.type === 'TIME' || logical?.type === 'TIMESTAMP')
     return timeType(logical.type.toLowerCase(), logical.unit, logical.isAdjustedToUTC)
-  if (oldTime) return timeType(oldTime.toLowerCase(), oldUnit as TimeUnit, true)
+  // The older mark cannot tell a local time of day from one in UTC.
+  if (oldTime) return timeType(oldTime.toLowerCase(), oldUnit as TimeUnit, oldTime === 'TIMESTAMP')
   if (logical?.type === 'INTEGER') return integerType(logical.bitWidth, logical.isSigned)
   if (oldBits) return integerType(Number(oldBits), !oldUnsigned)
 
   if (is('STRING', 'UTF8', 'ENUM')) return { name: 'string', kind: 'text', write: text }
   if (is('JSON')) return { name: 'json', write: text }
-  if (is('DATE')) return { name: 'date', write: date }
+  if (is('DATE')) return { name: 'date', write: (days: number) => infinity(days, 32n) ?? date(days) }
   if (is('INTERVAL')) return { name: 'interval', write: interval }
   if (is('NULL')) return { name: 'null', write: String }
   if (is('UUID'))
