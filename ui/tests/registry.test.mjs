@@ -18,7 +18,8 @@ const README = `# The net\n\nIt finds **cats**.\n\n${MARKUP}\n\n<script>alert(2)
 
 const daemon = await new Daemon('laptop', { API_AUTH: 'required' }).start()
 const tokens = {}
-for (const scope of ['admin', 'read']) tokens[scope] = await daemon.run('auth', 'create', scope, '--scope', scope)
+for (const scope of ['admin', 'read', 'write'])
+  tokens[scope] = await daemon.run('auth', 'create', scope, '--scope', scope)
 const ui = await Dashboard.open(daemon, 'registry')
 const { page } = ui
 page.on('dialog', (dialog) => ui.errors.push(`a script ran: ${dialog.message()}`))
@@ -189,6 +190,25 @@ test('the lines for Python fetch the version', async () => {
   }
 })
 
+step('the labels of an axis tell close values apart', async () => {
+  await page.evaluate(() => {
+    const { fillText } = CanvasRenderingContext2D.prototype
+    window.labels = new Set()
+    CanvasRenderingContext2D.prototype.fillText = function (text, ...place) {
+      window.labels.add(text)
+      fillText.call(this, text, ...place)
+    }
+  })
+  await push('model', 'close', { 'a.txt': '1' }, '--metric=share=0.99991', '--metric=steps=123456781')
+  await push('model', 'close', { 'a.txt': '2' }, '--metric=share=0.99994', '--metric=steps=123456784')
+  await ui.visit('registry?kind=model&name=close')
+  await heading('steps')
+  await ui.inspect('registry-close-metrics')
+
+  const labels = await page.evaluate(() => [...window.labels].filter((text) => /^\d/.test(text)))
+  assert.deepEqual(labels.sort(), ['0.99991', '0.999925', '0.99994', '123456781', '123456782.5', '123456784'])
+})
+
 step('two versions are compared', async () => {
   await ui.visit('registry?kind=model&name=acme/net&id=2')
   await ui.follow('Compare')
@@ -236,40 +256,53 @@ step('a comparison says when it is cut', async () => {
   await ui.see(/At least 99,\d+ added/)
 })
 
-step(
-  'an alias is set, moved and removed',
-  async () => {
-    const aliasesOf = async (version) => (await json('model', 'log', 'acme/net')).versions.at(-version).aliases
-    await ui.visit('registry?kind=model&name=acme/net')
-    await ui.press('Set an alias for @2')
-    await ui.see('In use: production (@1)')
-    await ui.answer('Set the alias', { Alias: 'latest' })
-    await page.getByRole('alert').getByText('Invalid alias').waitFor()
-    await page.getByLabel('Alias', { exact: true }).fill('staging')
-    await ui.see('staging is a new alias')
-    await ui.answer('Set the alias')
-    await ui.row('@2', MARKUP, 'staging').waitFor()
+step('an invalid alias is refused while it is typed', async () => {
+  await ui.visit('registry?kind=model&name=acme/net')
+  await ui.press('Set an alias for @2')
+  await ui.see('In use')
+  const field = page.getByLabel('Alias', { exact: true })
+  for (const alias of ['a b', 'latest', '3', 'é', '-a', 'a'.repeat(41)]) {
+    await assert.rejects(daemon.run('model', 'tag', '--', 'acme/net@2', alias), /invalid alias/)
+    await field.fill(alias)
+    await page.getByRole('dialog').getByText(`${alias} cannot be an alias`).waitFor()
+    assert.equal(await field.evaluate((input) => input.checkValidity()), false)
+  }
+  await ui.inspect('registry-invalid-alias')
 
-    await ui.follow('@3')
-    await ui.press('Set an alias')
-    await page.getByLabel('Alias', { exact: true }).fill('production')
-    await ui.see('production moves from @1 to @3')
-    await daemon.run('model', 'tag', 'acme/net@2', 'production')
-    await ui.see('production moves from @2 to @3')
-    await ui.inspect('registry-alias')
-    await ui.answer('Set the alias')
-    await ui.button('Remove the alias production').waitFor()
-    assert.deepEqual([await aliasesOf(2), await aliasesOf(3)], [['staging'], ['production']])
+  await field.fill('3.0_rc-1')
+  await ui.see('3.0_rc-1 is a new alias')
+  await ui.answer('Cancel')
+})
 
-    await ui.follow('All versions')
-    await ui.press('Remove the alias staging')
-    await ui.see('It points to @2')
-    await ui.answer('Remove')
-    await ui.row('staging', 'removed').waitFor()
-    assert.deepEqual(await aliasesOf(2), [])
-  },
-  /400.*registry\/tag/,
-)
+step('an alias is set, moved and removed', async () => {
+  const aliasesOf = async (version) => (await json('model', 'log', 'acme/net')).versions.at(-version).aliases
+  await ui.visit('registry?kind=model&name=acme/net')
+  await ui.press('Set an alias for @2')
+  await ui.see('In use: production (@1)')
+  await ui.answer('Set the alias', { Alias: 'latest' })
+  await page.getByLabel('Alias', { exact: true }).fill('staging')
+  await ui.see('staging is a new alias')
+  await ui.answer('Set the alias')
+  await ui.row('@2', MARKUP, 'staging').waitFor()
+
+  await ui.follow('@3')
+  await ui.press('Set an alias')
+  await page.getByLabel('Alias', { exact: true }).fill('production')
+  await ui.see('production moves from @1 to @3')
+  await daemon.run('model', 'tag', 'acme/net@2', 'production')
+  await ui.see('production moves from @2 to @3')
+  await ui.inspect('registry-alias')
+  await ui.answer('Set the alias')
+  await ui.button('Remove the alias production').waitFor()
+  assert.deepEqual([await aliasesOf(2), await aliasesOf(3)], [['staging'], ['production']])
+
+  await ui.follow('All versions')
+  await ui.press('Remove the alias staging')
+  await ui.see('It points to @2')
+  await ui.answer('Remove')
+  await ui.row('staging', 'removed').waitFor()
+  assert.deepEqual(await aliasesOf(2), [])
+})
 
 step('a token that only reads is offered no change of aliases', async () => {
   const changes = page.getByRole('button', { name: /alias/ })
@@ -290,6 +323,7 @@ step('search results open', async () => {
   await daemon.run('meta', 'put', cid, '--name', 'A folder')
   await ui.follow('Search')
   await ui.row('acme/net@2', MARKUP).waitFor()
+  for (const number of [1, 2, 3]) await ui.row(`acme/net@${number}`, 'The alias production was moved').waitFor()
   await ui.inspect('registry-search')
 
   const results = [
@@ -304,6 +338,35 @@ step('search results open', async () => {
     await isShown()
   }
 })
+
+step(
+  'the page of a removed version offers the line that restores it',
+  async () => {
+    const restore = async () => {
+      const line = await page.locator('.notice .snippet').innerText()
+      assert.equal(await page.getByText('keeps trying').count(), 0)
+      await runElsewhere('sh', '-c', `IPFS_KIT_API_TOKEN=${tokens.write} ${line}`)
+    }
+    await ui.visit('registry?kind=model&name=close')
+    await ui.follow('@1')
+    await heading('close@1')
+    await daemon.run('model', 'rm', 'close@1')
+    await ui.see('model restore close@1')
+    assert.equal(await ui.button('Set an alias').count(), 0)
+    await ui.inspect('registry-removed')
+    await restore()
+    await ui.row('a.txt').waitFor()
+
+    await daemon.run('model', 'rm', 'close', '--all')
+    await ui.see('model restore close ')
+    await ui.follow('All versions')
+    await ui.see('Removed: @1, @2')
+    await ui.inspect('registry-removed-name')
+    await restore()
+    await ui.row('@2').waitFor()
+  },
+  /404/,
+)
 
 step('a lone peer does not count a version of another node as its copy', async () => {
   const nodes = [new Daemon('author'), new Daemon('reader')]

@@ -7,7 +7,7 @@ import { PAGE_ROWS, Pager, Table, usePages } from '../parts/table'
 import { useQuery } from '../state/query'
 import { type Params, contentHref, go, href } from '../state/route'
 import { api } from '../state/session'
-import { valuesOf, versionHref } from './registry/links'
+import { type Kind, readLog, valuesOf, versionHref } from './registry/links'
 
 const ORDERS = { newest: 'Newest first', oldest: 'Oldest first', name: 'By name', largest: 'Largest first' }
 const REGISTRY_TYPES = 'application/vnd.ipfs-kit.'
@@ -22,10 +22,34 @@ function narrowed(q: string, field: string, value: string): string {
   return ` ${q} `.includes(` ${condition} `) ? q : `${q} ${condition}`.trim()
 }
 
+function registryTypeOf({ type }: Schemas['MetaRecord']) {
+  const [, kind, alias] = /^application\/vnd\.ipfs-kit\.(dataset|model)(-alias)?$/.exec(type ?? '') ?? []
+  return { kind: kind as Kind | undefined, isOfAlias: !!alias }
+}
+
+/** The numbers of the versions that these records move aliases to, by their ids. A record has only the id. */
+function useTargetNumbers(records: Schemas['MetaRecord'][] = []) {
+  const moves = records.flatMap((record) => {
+    const { kind, isOfAlias } = registryTypeOf(record)
+    const target = isOfAlias && valuesOf(record.properties).get('target')
+    return kind && record.name && target ? [{ kind, name: record.name, target }] : []
+  })
+  const read = async (signal: AbortSignal) => {
+    const numbers = new Map<string, number>()
+    for (const { kind, name } of new Map(moves.map((move) => [`${move.kind}:${move.name}`, move])).values()) {
+      // The name may have been removed, and its rows do without numbers.
+      const log = await readLog(kind, name, signal).catch(() => undefined)
+      for (const { id, version } of log?.versions ?? []) numbers.set(id, version)
+    }
+    return numbers
+  }
+  return useQuery(read, [moves], { once: true }).data
+}
+
 /** The record of a version or of an alias's move leads to that version, any other to its content. */
-function RecordName({ record }: { record: Schemas['MetaRecord'] }) {
-  const { cid, name, title, description, type, properties } = record
-  const [, kind, isOfAlias] = /^application\/vnd\.ipfs-kit\.(dataset|model)(-alias)?$/.exec(type ?? '') ?? []
+function RecordName({ record, numbers }: { record: Schemas['MetaRecord']; numbers?: Map<string, number> }) {
+  const { cid, name, title, description, properties } = record
+  const { kind, isOfAlias } = registryTypeOf(record)
   const link = (address: string, text: string, note?: string | null) => (
     <>
       <a href={address}>{text}</a>
@@ -44,7 +68,13 @@ function RecordName({ record }: { record: Schemas['MetaRecord'] }) {
   const alias = `The alias ${values.get('alias')}`
   const target = values.get('target')
   if (!target) return link(href('registry', { kind, name }), name, `${alias} was removed`)
-  return link(versionHref(reference, String(target)), name, `${alias} was moved to this version`)
+
+  const number = numbers?.get(String(target))
+  return link(
+    versionHref(reference, String(target)),
+    number ? `${name}@${number}` : name,
+    `${alias} was moved to this version`,
+  )
 }
 
 export function Search({ params: { q = '', order } }: { params: Params }) {
@@ -59,6 +89,7 @@ export function Search({ params: { q = '', order } }: { params: Params }) {
       }),
     [q, order, end],
   )
+  const numbers = useTargetNumbers(query.data?.records.slice(first, end))
   const chip = (field: string, value: string) => (
     <a key={value} class="chip" href={href('search', { q: narrowed(q, field, value), order })}>
       {field === 'type' ? value.replace(REGISTRY_TYPES, '') : value}
@@ -93,7 +124,7 @@ export function Search({ params: { q = '', order } }: { params: Params }) {
               rows={records.slice(first, end)}
               rowKey={({ cid, author }) => `${cid} ${author}`}
               columns={{
-                Name: (record) => <RecordName record={record} />,
+                Name: (record) => <RecordName record={record} numbers={numbers} />,
                 Tags: ({ tags }) => tags.map((tag) => chip('tag', tag)),
                 Type: ({ type }) => type && chip('type', type),
                 Size: ({ size }) => size !== null && bytes(size),

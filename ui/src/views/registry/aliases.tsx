@@ -7,6 +7,8 @@ import { useQuery } from '../../state/query'
 import { api, useSession } from '../../state/session'
 import { POLLING, type Version, notices, readLog, split } from './links'
 
+const MAX_ALIAS_CHARACTERS = 40
+
 /** Leechers only read the registry. */
 export function useCanTag(): boolean {
   const { can, role } = useSession()
@@ -16,6 +18,17 @@ export function useCanTag(): boolean {
 function tag({ reference, id }: Version, alias: string, remove: boolean) {
   const { kind, name } = split(reference)
   return api.call('POST /api/v2/registry/tag', { body: { kind, reference: `${name}@${id}`, alias, remove } })
+}
+
+/** The node's rule, `check_alias` in src/services/registry/reference.rs. */
+function problemOf(alias: string): string | undefined {
+  const refusal = (why: string) => `${alias} cannot be an alias: ${why}.`
+  if (alias === 'latest') return refusal('it always means the newest version')
+  if (/^\d+$/.test(alias)) return refusal('a number means the version with that number')
+  if (/[^\w.-]/.test(alias)) return refusal('use only a-z, A-Z, 0-9, dots, dashes and underscores')
+  if (/^[_.-]/.test(alias)) return refusal('begin with a letter or a digit')
+  if (alias.length > MAX_ALIAS_CHARACTERS) return refusal(`use at most ${MAX_ALIAS_CHARACTERS} characters`)
+  return undefined
 }
 
 function effectOf(alias: string, target: Version, versions: Version[]): string {
@@ -36,9 +49,15 @@ function AliasField({ version }: { version: Version }) {
   const [alias, setTyped] = useState('')
   const log = useQuery((signal) => readLog(kind, name, signal), [kind, name], POLLING)
   const others = log.data?.versions.filter(({ id }) => id !== version.id) ?? []
+  const onInput = ({ target }: Event) => {
+    const input = target as HTMLInputElement
+    const typed = input.value.trim()
+    input.setCustomValidity(problemOf(typed) ?? '')
+    setTyped(typed)
+  }
   return (
     <>
-      <div onInput={({ target }) => setTyped((target as HTMLInputElement).value.trim())}>
+      <div onInput={onInput}>
         <Field
           name="alias"
           label="Alias"
@@ -51,7 +70,7 @@ function AliasField({ version }: { version: Version }) {
         {({ versions, warnings }) => (
           <>
             {notices(warnings)}
-            <p role="status">{effectOf(alias, version, versions)}</p>
+            <p role="status">{problemOf(alias) ?? effectOf(alias, version, versions)}</p>
           </>
         )}
       </Loaded>

@@ -8,6 +8,7 @@ import { go } from '../../state/route'
 import { api } from '../../state/session'
 import { type Kind, NameLinks, POLLING, type Version, notices, readLog, split, versionHref } from './links'
 import { rounded } from './metrics'
+import { LoadedOrMissing, existing } from './missing'
 
 type FileChange = Schemas['RegistryFileChange']
 
@@ -135,7 +136,7 @@ function pairOf(versions: Version[], fromId: string | undefined, toId: string): 
 
 export function Comparison({ kind, name, from, to }: { kind: Kind; name: string; from?: string; to: string }) {
   const log = useQuery((signal) => readLog(kind, name, signal), [kind, name], POLLING)
-  const versions = log.data?.versions ?? []
+  const versions = existing(log)?.versions ?? []
   const pair = pairOf(versions, from, to)
   const options = Object.fromEntries(
     versions.map(({ id, version, aliases }) => [id, [`@${version}`, ...aliases].join(' ')]),
@@ -157,7 +158,7 @@ export function Comparison({ kind, name, from, to }: { kind: Kind; name: string;
           </>
         )}
       </Heading>
-      <Loaded query={log}>
+      <LoadedOrMissing kind={kind} name={name} query={log}>
         {() =>
           pair ? (
             <Differences key={`${pair.from.id} ${pair.to.id}`} pair={pair} />
@@ -167,7 +168,7 @@ export function Comparison({ kind, name, from, to }: { kind: Kind; name: string;
             </Notice>
           )
         }
-      </Loaded>
+      </LoadedOrMissing>
     </>
   )
 }

@@ -1,7 +1,7 @@
 /** The versions of one name with their metrics, and the moves of its aliases. */
 import { GitCompareArrows, Tag } from 'lucide-preact'
 import { bytes, date } from '../../format'
-import { Card, Heading, IconButton, Loaded } from '../../parts/basics'
+import { Card, Heading, IconButton } from '../../parts/basics'
 import { PagedTable } from '../../parts/table'
 import { useQuery } from '../../state/query'
 import { href } from '../../state/route'
@@ -20,6 +20,7 @@ import {
   versionHref,
 } from './links'
 import { MetricCharts, metricNames, rounded } from './metrics'
+import { LoadedOrMissing, existing } from './missing'
 
 /** A version's own page has all its metrics. */
 const MAX_METRIC_COLUMNS = 4
@@ -53,7 +54,7 @@ function CompareLink({ version }: { version: Version }) {
 export function History({ kind, name }: { kind: Kind; name: string }) {
   const canTag = useCanTag()
   const query = useQuery((signal) => readLog(kind, name, signal), [kind, name], POLLING)
-  const [latest, previous] = query.data?.versions ?? []
+  const [latest, previous] = existing(query)?.versions ?? []
   return (
     <>
       <Heading title={name} about={<a href={href('registry', { kind })}>{TITLES[kind]}</a>}>
@@ -64,7 +65,7 @@ export function History({ kind, name }: { kind: Kind; name: string }) {
           </a>
         )}
       </Heading>
-      <Loaded query={query}>
+      <LoadedOrMissing kind={kind} name={name} query={query}>
         {({ versions, moves, warnings }) => (
           <>
             {notices(warnings)}
@@ -130,7 +131,7 @@ export function History({ kind, name }: { kind: Kind; name: string }) {
             )}
           </>
         )}
-      </Loaded>
+      </LoadedOrMissing>
     </>
   )
 }

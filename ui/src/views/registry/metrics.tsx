@@ -17,11 +17,31 @@ export const metricNames = (versions: Version[]) => [
 /** Whole numbers keep all their digits. */
 export const rounded = (value: number) => String(Number.isInteger(value) ? value : Number(value.toPrecision(6)))
 
-/** Short enough for the axis. */
-function axisLabel(value: number): string {
-  const plain = String(Number(value.toPrecision(4)))
-  return plain.length <= 7 ? plain : value.toExponential(1)
+/** With the fewest digits, from four, that stay within `tolerance` of the value. */
+function axisLabel(value: number, tolerance: number): string {
+  let near = Number(value.toPrecision(4))
+  for (let digits = 5; Math.abs(near - value) > tolerance; digits++) near = Number(value.toPrecision(digits))
+
+  const plain = String(near)
+  const exponential = near.toExponential()
+  return plain.length <= Math.max(7, exponential.length) ? plain : exponential
 }
+
+/** `heights` go from 0 at `least` to 1 at `most`. */
+function axisLabels(heights: number[], { least, most }: { least: number; most: number }): string[] {
+  if (least === most) return [rounded(least)]
+
+  const tolerance = most / 100 - least / 100
+  return heights.map((height) => {
+    const value = least * (1 - height) + most * height
+    // Two neighbouring floats have none between them.
+    const isRepeated = height > 0 && height < 1 && (value <= least || value >= most)
+    return isRepeated ? '' : axisLabel(value, tolerance)
+  })
+}
+
+/** In pixels. uPlot first asks without labels. */
+const axisWidth = (labels: string[] | null) => Math.max(68, ...(labels ?? []).map(({ length }) => 16 + 7 * length))
 
 /** `versions` begin with the oldest, and at least one has the metric. */
 function MetricChart({ name, versions }: { name: string; versions: Version[] }) {
@@ -50,9 +70,9 @@ function MetricChart({ name, versions }: { name: string; versions: Version[] }) 
         values: (_, places) => places.map((place) => `@${axes.current.versions[place]?.version ?? ''}`),
       },
       y: {
-        size: 68,
+        size: (_, labels) => axisWidth(labels),
         splits: () => (axes.current.least === axes.current.most ? [0.5] : [0, 0.5, 1]),
-        values: (_, ticks) => ticks.map((up) => axisLabel(axes.current.least * (1 - up) + axes.current.most * up)),
+        values: (_, ticks) => axisLabels(ticks, axes.current),
       },
       series: [{}, { stroke: COLORS.teal, width: 2, points: { show: true, size: 6, fill: COLORS.teal } }],
     },

@@ -1,7 +1,7 @@
 /** One version: its files and README, its copies, how to fetch it, its metrics and parameters, and its lineage. */
 import { FolderOpen, GitCompareArrows, Tag } from 'lucide-preact'
 import { bytes, date } from '../../format'
-import { Card, Heading, Id, Loaded } from '../../parts/basics'
+import { Card, Heading, Id } from '../../parts/basics'
 import { useQuery } from '../../state/query'
 import { href } from '../../state/route'
 import { FileBrowser } from '../files/browser'
@@ -20,6 +20,7 @@ import {
   readVersion,
   valuesOf,
 } from './links'
+import { LoadedOrMissing, existing } from './missing'
 import { Usage } from './usage'
 
 function Values({ title, values }: { title: string; values: unknown }) {
@@ -64,7 +65,7 @@ export function VersionPage({ kind, name, id, path }: { kind: Kind; name: string
   const query = useQuery((signal) => readVersion(kind, name, id, signal), [kind, name, id], POLLING)
   const log = useQuery((signal) => readLog(kind, name, signal), [kind, name], { once: true, paused: !query.data })
 
-  const version = query.data
+  const version = existing(query)
   const title = version ? `${version.name}@${version.version}` : name
   const others = log.data?.versions.filter((other) => other.id !== version?.id) ?? []
   // Migrated versions may share a number, which then means neither.
@@ -109,7 +110,7 @@ export function VersionPage({ kind, name, id, path }: { kind: Kind; name: string
           </button>
         )}
       </Heading>
-      <Loaded query={query}>
+      <LoadedOrMissing kind={kind} name={name} query={query}>
         {(version) => (
           <>
             {notices(version.warnings)}
@@ -134,7 +135,7 @@ export function VersionPage({ kind, name, id, path }: { kind: Kind; name: string
             )}
           </>
         )}
-      </Loaded>
+      </LoadedOrMissing>
     </>
   )
 }
