@@ -9,7 +9,11 @@ bash "$HERE/../venv.sh" mcp "$VENV" || exit 1
 [ -d "$HERE/node_modules" ] || npm ci --prefix "$HERE" --no-audit --no-fund --loglevel=error || exit 1
 export no_proxy='*' BIN PYTHONPATH=$ROOT/tests/rigs
 cd "$SCRATCH" || exit 1
-printf '#!/bin/sh\ncp -r input/. output/\nprintf "0%%\\r\\033[32m100%%"\n' >copy
+cat >copy <<'SCRIPT'
+#!/bin/sh
+cp -r input/. output/
+printf '0%%\r\033[32m100%%'
+SCRIPT
 printf '#!/bin/sh\nexec sleep 600\n' >hang
 chmod +x copy hang
 IPFS_KIT_API_AUTH=required start_daemon master && kit master cluster init >/dev/null || exit 1

@@ -76,7 +76,9 @@ test(
   'the overview loads no script of the previews',
   ui.step(async () => {
     const scripts = []
-    const collect = (response) => response.url().endsWith('.js') && scripts.push(response.text())
+    // A reply from the cache has no body that the browser would hand over.
+    const read = async (url) => (await page.request.get(url)).text()
+    const collect = (response) => response.url().endsWith('.js') && scripts.push(read(response.url()))
     await page.getByLabel('API token').fill(await daemon.run('auth', 'create', 'reader', '--scope', 'read'))
     await page.keyboard.press('Enter')
     await ui.button('Sign out').waitFor()

@@ -253,7 +253,14 @@ fn an_archived_job_outlasts_the_leader_and_can_be_retried() {
 
     master.kill();
     let master = world.start("master", Start::default());
-    assert_eq!(master.json(&["job", "list"])["jobs"], json!([job]));
+    assert_eq!(master.json(&["job", "status", &id]), job);
+
+    // A list leaves the explanation out.
+    let mut listed = job;
+    let task = listed["failed"][0].as_object_mut().unwrap();
+    assert!(task.remove("log").is_some() && task.remove("repeat").is_some());
+    assert_eq!(master.json(&["job", "list"])["jobs"], json!([listed]));
+
     world.write("fixed", "");
     master.ok(&["job", "retry", &id]);
     assert_eq!(master.json(&["job", "wait", &id])["reused"], 1);
