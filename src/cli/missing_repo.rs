@@ -1,7 +1,7 @@
 //! What a command does when its repo does not exist yet. No command needs `init` first, and only
-//! those that store something create a repo at a folder that the user has named.
+//! those that store something create a folder that the user has named.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use tempfile::TempDir;
 
@@ -32,7 +32,7 @@ pub fn prepare(context: &Context, need: Need, folder: &Path) -> Result<Option<Te
         return Ok(Some(empty));
     }
 
-    if need == Need::Repo && context.has_explicit_repo() && !is_meant_for_repo(folder) {
+    if need == Need::Repo && context.has_explicit_repo() && !folder.is_dir() {
         return Err(error(folder));
     }
     note_creation(context, folder);
@@ -60,14 +60,4 @@ fn error(folder: &Path) -> Failure {
          $IPFS_KIT_PATH",
         folder.display()
     ))
-}
-
-/// Whether `folder` exists and has nothing but settings, as a new volume does.
-fn is_meant_for_repo(folder: &Path) -> bool {
-    fs::read_dir(folder).is_ok_and(|entries| {
-        entries.flatten().all(|entry| {
-            let name = entry.file_name();
-            name == "lost+found" || name.to_string_lossy().starts_with("config.")
-        })
-    })
 }

@@ -361,8 +361,7 @@ fn other_commands_leave_nothing_at_a_mistyped_repo() {
 
     let cat = format!("cat {ABSENT}");
     for (repo, line) in [
-        ("letters", cat.as_str()),
-        ("letters", "id"),
+        ("typo", cat.as_str()),
         ("typo", "id"),
         ("typo", "repo verify"),
         ("typo", "repo export backup"),
@@ -374,6 +373,10 @@ fn other_commands_leave_nothing_at_a_mistyped_repo() {
     }
     stderr_of(in_home(home.path(), "--repo typo config set storage.max x"));
     assert_eq!((entries("."), entries("letters")), (1, 1));
+
+    // A folder that exists becomes a repo.
+    stdout_of(in_home(home.path(), "--repo letters id"));
+    assert!(home.path().join("letters/version").exists());
 
     // Nobody can mistype the default repo.
     let id = stdout_of(in_home(home.path(), "id"));
