@@ -3,7 +3,7 @@
 
 use std::{fs::File, path::Path, time::Duration};
 
-use axum::http::{StatusCode, Uri, header};
+use hyper::{StatusCode, Uri, header};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
