@@ -97,6 +97,12 @@ def test_a_failed_script_explains_itself(node: Daemon, client: IPFSClient, job: 
     assert 'parse.py", line 4' in printed and error.log.splitlines()[-1] in printed
 
 
+def test_the_command_of_a_client_with_a_token_asks_for_it(node: Daemon, job: dict[str, Any]) -> None:
+    token = node.cli("auth", "create", "repeater", "--scope", "admin")
+    error = failure(lambda: IPFSClient(node.url, token=token).run_job(**job))
+    assert "IPFS_KIT_API_TOKEN" in str(error) and token not in str(error)
+
+
 @pytest.mark.parametrize("chunk", [None, 2])
 def test_a_failed_function_is_repeated_with_its_inputs(client: IPFSClient, numbers: Path, tmp_path: Path, chunk: int | None) -> None:
     def scale(path: Path, factor: Path) -> int:

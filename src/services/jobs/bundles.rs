@@ -163,16 +163,17 @@ impl Jobs {
 }
 
 impl Run<'_> {
-    /// Names the program in a stage's parameters. A bundle also restricts the workers.
+    /// Names the program in a stage's parameters. A bundle also restricts the workers, and its
+    /// manifest is returned.
     pub async fn send_program(
         &self,
         params: &mut BTreeMap<String, String>,
         program: Cid,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Manifest>, Error> {
         handlers::send_program(params, program, self.author);
         let (_, is_folder) = self.jobs.link("", program).await?;
         if !is_folder {
-            return Ok(());
+            return Ok(None);
         }
 
         let bundle =
@@ -185,7 +186,7 @@ impl Run<'_> {
         for need in &bundle.needs {
             handlers::add_need(params, need);
         }
-        Ok(())
+        Ok(Some(bundle.manifest))
     }
 
     /// Tells the workers to cache the `with` entries. Skipped if any worker runs an earlier

@@ -7,6 +7,7 @@ use futures::{FutureExt, StreamExt, stream};
 use super::{
     Error, Jobs, chunks,
     links::{self, READS},
+    repeat,
     results::MAX_DEPTH,
     run::Run,
     spec::Plan,
@@ -138,10 +139,9 @@ impl Input {
         let is_wanted = |index: &usize| String::from_utf8_lossy(self.name(*index)) == entry;
         let Some(index) = (0..self.len()).find(is_wanted) else {
             return Err(Error::Invalid(format!(
-                "the input has no entry `{}`; `--only` takes a name as a failed job prints it, \
-                 such as `{}`",
+                "the input has no entry `{}`; name one as a failed job does, such as `{}`",
                 entry.escape_debug(),
-                String::from_utf8_lossy(self.name(0)).escape_debug()
+                repeat::option("only", &String::from_utf8_lossy(self.name(0)))
             )));
         };
 

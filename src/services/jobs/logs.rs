@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Error, JobState, JobStatus, JobTasks, Jobs, Request, scripts, status::JobTask};
+use super::{
+    Error, JobState, JobStatus, JobTasks, Jobs, Request, scripts,
+    status::{JobTask, shortened},
+};
 use crate::{
     cluster::{ClusterError, Fence, TaskId, TaskOutput},
     work::plain_text,
@@ -23,11 +26,13 @@ const TAIL_BYTES: usize = 2_048;
 /// The limits of the end of a log that explains a failure.
 const END_BYTES: usize = 4_096;
 const END_LINES: usize = 40;
+const END_LINE_BYTES: usize = 1_024;
 /// How much of a log is read for that. Progress bars may take most of it.
 const END_READ_BYTES: u64 = 64 * 1024;
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// An incomplete line is held back until it reaches this length.
 const MAX_LINE_BYTES: usize = 4_096;
+const KEPT_END_REMARK: &str = "[the job's status has the end of the first failed task's log]\n";
 
 /// Lines that a task of a job has printed.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -196,11 +201,7 @@ impl Jobs {
         let bytes = tokio::time::timeout(END_TIMEOUT, reading).await.ok()??;
 
         let text = scripts::with_name(&plain_text(&String::from_utf8_lossy(&bytes)), script);
-        let text = text.trim_end();
-        let before_lines = text.rmatch_indices('\n').nth(END_LINES - 1);
-        let by_lines = before_lines.map_or(0, |(at, _)| at + 1);
-        let by_bytes = text.ceil_char_boundary(text.len().saturating_sub(END_BYTES));
-        Some(text[by_lines.max(by_bytes)..].to_owned()).filter(|text| !text.is_empty())
+        Some(last_lines(&text)).filter(|text| !text.is_empty())
     }
 
     /// Reads the part of a log at `cursor`, from the task's worker.
@@ -254,6 +255,9 @@ impl Jobs {
                 }
                 Err(error) => {
                     remarks.push(format!("[failed to read the log: {error}]\n"));
+                    if task.state == JobState::Failed {
+                        remarks.push(KEPT_END_REMARK.into());
+                    }
                     break;
                 }
             }
@@ -279,5 +283,42 @@ impl Jobs {
             cursor.offset = cursor.offset.saturating_sub(unfinished as u64);
         }
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
+/// The end of a log, in whole lines. A long line loses its end, so that an exception with a long
+/// message keeps its type and its traceback.
+fn last_lines(log: &str) -> String {
+    let mut lines = Vec::new();
+    let mut bytes = 0;
+    for line in log.trim_end().lines().rev().take(END_LINES) {
+        let mark = if line.len() > END_LINE_BYTES {
+            "…"
+        } else {
+            ""
+        };
+        let line = shortened(line, END_LINE_BYTES) + mark;
+        bytes += line.len() + 1;
+        if bytes > END_BYTES {
+            break;
+        }
+        lines.push(line);
+    }
+
+    lines.reverse();
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_message_does_not_push_out_its_traceback() {
+        let log = format!("Traceback:\n  line 3\nValueError: {}\n", "é".repeat(9_000));
+        let end = last_lines(&log);
+        assert!(end.starts_with("Traceback:\n  line 3\nValueError: éé"));
+        assert!(end.ends_with('…'), "{end}");
+        assert!(last_lines(&log.repeat(9)).len() <= END_BYTES);
     }
 }

@@ -3,7 +3,10 @@
 use std::fmt::Write;
 
 use super::{spec::Plan, tree::MAX_ENTRIES};
-use crate::{base::Cid, cluster::model::needs::NEEDS};
+use crate::{
+    base::Cid,
+    cluster::model::{bundle::Manifest, needs::NEEDS},
+};
 
 /// A longer command is not offered, because every status of the job would carry it.
 const MAX_COMMAND_BYTES: usize = 16 * 1024;
@@ -12,11 +15,13 @@ const MAX_COMMAND_BYTES: usize = 16 * 1024;
 pub struct StageContent {
     pub over: Cid,
     pub program: Option<Cid>,
+    /// How the program is started, if it is a bundle.
+    pub manifest: Option<Manifest>,
     pub with: Vec<(String, Cid)>,
 }
 
-/// The command for the task that has `entry`. It ends with the program, so that a client can put
-/// the program's local path there.
+/// The command for the task that has `entry`. It ends with the program and its options, so that a
+/// client can put the program's local path there.
 pub fn command(plan: &Plan, content: &StageContent, entry: &str) -> Option<String> {
     let mut words = vec![option("over", &content.over.to_string())];
 
@@ -44,6 +49,14 @@ pub fn command(plan: &Plan, content: &StageContent, entry: &str) -> Option<Strin
         Some(program) => option("program", &program.to_string()),
         None => shell_word(&plan.kind),
     });
+
+    // A bundle has these already, but a script that the user puts in its place needs them.
+    if let Some(manifest) = &content.manifest {
+        words.extend(manifest.args.iter().map(|arg| option("arg", arg)));
+        for (key, value) in &manifest.env {
+            words.push(option("env", &format!("{key}={value}")));
+        }
+    }
 
     let command = format!("ipfs-kit job run {}", words.join(" "));
     (command.len() <= MAX_COMMAND_BYTES).then_some(command)

@@ -135,6 +135,7 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let mut stage_content = StageContent {
         over,
         program: None,
+        manifest: None,
         with: Vec::new(),
     };
 
@@ -169,7 +170,7 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     if let Some(program) = &plan.program {
         let program = jobs.resolve(program).await?;
         stage_content.program = Some(program);
-        run.send_program(&mut params, program).boxed().await?;
+        stage_content.manifest = run.send_program(&mut params, program).boxed().await?;
     }
     run.share_entries(&mut params, plan).boxed().await;
     if let Some(chunker) = jobs.chunker_of(run.job).boxed().await? {

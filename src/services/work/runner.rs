@@ -237,12 +237,23 @@ impl TaskRunner {
                             WorkError::Crashed { .. } | WorkError::NotAllowed { .. }
                         );
                     Outcome::Failure {
-                        message: error.to_string(),
+                        message: runner.for_submitter(&error),
                         retryable: retry_once || error.retryable(),
                     }
                 }
             }
         })
+    }
+
+    /// The text of an error. One about storage names this worker, because the submitter would
+    /// apply its advice to the own node.
+    fn for_submitter(&self, error: &WorkError) -> String {
+        match error {
+            WorkError::Content(
+                ContentError::Store(_) | ContentError::NotStored { .. } | ContentError::Io { .. },
+            ) => format!("on the worker {}: {error}", self.content.repo().peer_id()),
+            _ => error.to_string(),
+        }
     }
 
     /// Runs the handler in `slot`, and then makes its result durable and holds it for `owner`.

@@ -96,6 +96,76 @@ fn the_printed_command_repeats_the_failed_file_with_the_edited_script() {
 }
 
 #[test]
+fn the_command_of_a_status_keeps_the_options_for_a_script_in_place_of_its_bundle() {
+    if !has_sandbox() {
+        return;
+    }
+
+    let world = world();
+    world.write("check.sh", "#!/bin/sh\n[ \"$MODE $1\" != 'a b --fast' ]\n");
+    let daemon = world.start("repo", Start::default());
+    let token = daemon.json(&["auth", "create", "me", "--scope", "admin"]);
+    world.write("token", text_at(&token, "token"));
+    let node = format!("ipfs-kit --api-url {} --api-token-file token", daemon.api);
+    let options = "--arg=--fast --env 'MODE=a b'";
+    let run = format!("{node} job run --program ./check.sh --each --over in {options}");
+
+    let text = printed(&shell(&world, &run));
+    let command = command_in(&text, "job run");
+    assert!(command.contains(&node), "{command}");
+    assert!(
+        command.ends_with(&format!("0 --program ./check.sh {options}")),
+        "{command}"
+    );
+
+    let id = text_at(&daemon.json(&["job", "ls"])["jobs"][0], "id");
+    let text = printed(&shell(&world, &format!("{node} job status {id}")));
+    let command = command_in(&text, "job run");
+    let (_, after) = command.split_once("--program ").unwrap();
+    let (bundle, _) = after.split_once(' ').unwrap();
+    for line in [command.to_owned(), command.replace(bundle, "./check.sh")] {
+        let again = printed(&shell(&world, &line));
+        assert!(again.contains("0 of 1 tasks"), "{line}: {again}");
+    }
+
+    let changed = printed(&shell(&world, &command.replace("--fast", "--slow")));
+    assert!(changed.contains("cannot be changed"), "{changed}");
+}
+
+#[test]
+fn a_script_does_not_get_the_python_of_an_activated_venv_that_the_sandbox_hides() {
+    if !has_sandbox() {
+        return;
+    }
+
+    let world = world();
+    world.write("venv/pyvenv.cfg", "home = /usr/bin\n");
+    world.write("venv/bin/activate", "");
+    world.write("check.sh", "#!/bin/sh\necho \"$PATH\"\n");
+    let run = "ipfs-kit --repo repo job run --program ./check.sh --each --over in -o out";
+    let out = shell(&world, &format!("PATH=$PWD/venv/bin:/other:$PATH {run}"));
+    assert!(out.status.success(), "{out:?}");
+    assert!(world.read("out/000").starts_with("/other:"));
+}
+
+#[test]
+fn a_worker_without_space_names_itself() {
+    let world = World::new();
+    world.files("in", 1);
+    world.write("program.sh", "head -c 30000000 /dev/urandom >output/large");
+    let start = Start {
+        env: vec![("IPFS_KIT_STORAGE_MAX", "20MB")],
+        ..Start::default()
+    };
+    let daemon = world.start("repo", start);
+    daemon.ok(&["cluster", "init"]);
+
+    let task = failed(&daemon, &["task", "submit", "copy", "--wait"]);
+    let expected = format!("on the worker {}: storage is full", daemon.peer);
+    assert!(text_at(&task, "error").contains(&expected), "{task}");
+}
+
+#[test]
 fn the_command_repeats_a_chunk_a_line_and_a_later_stage() {
     let world = World::new();
     world.files("in", 6);
@@ -191,6 +261,8 @@ fn the_end_of_a_long_log_explains_a_detached_job_after_its_worker_is_gone() {
         printed(&status).contains("  100000\n  the end\n"),
         "{status:?}"
     );
+    let logs = master.text(&["job", "logs", &id, "--failed"]);
+    assert!(logs.contains("the job's status has the end"), "{logs}");
     assert_eq!(repeat(&world, &master, task)["failed"][0]["log"], log);
 
     // The log and the command show the input, which needs the scope `read`.

@@ -33,7 +33,8 @@ async def job_error(session: Session, summary: str, job: Json) -> TaskError:
     if error.log:
         paragraphs.append(f"The end of its log:\n{error.log.rstrip()}")
     if error.repeat:
-        paragraphs.append(f"To repeat it:\n{error.repeat}")
+        with_token = ", with your token in IPFS_KIT_API_TOKEN" if session.has_token else ""
+        paragraphs.append(f"To repeat it{with_token}:\n{error.repeat}")
 
     error.args = ("\n\n".join(paragraphs),)
     return error

@@ -85,6 +85,7 @@ class Session:
         self._nodes = nodes
         self._current: Address | None = None
         self._tokens = tokens
+        self.has_token = bool(tokens)
         self.metrics = Metrics()
         self.task_calls: dict[int, TaskCalls] = {}
         """By process ID."""

@@ -1,6 +1,6 @@
 //! Explains a failed job on standard error: the input, the end of its log, and how to repeat it.
 
-use std::fmt::Write;
+use std::{fmt::Write, path::PathBuf};
 
 use crate::{
     cli::{Context, output::printable::printable},
@@ -9,6 +9,8 @@ use crate::{
 };
 
 const PROGRAM: &str = "ipfs-kit ";
+/// What precedes the program in the command of a failed task.
+const LAST_OPTION: &str = " --parallel 0 ";
 
 /// The local paths that a job was given. A command with them reads the user's later edits, and
 /// outlives garbage collection.
@@ -32,9 +34,9 @@ impl LocalPaths {
         let number = stages.iter().position(is_own);
         let program = number.and_then(|number| self.programs.get(number)?.as_ref());
         if let Some(program) = program
-            && let Some((before, _)) = command.rsplit_once("--program ")
+            && let Some((before, _)) = command.rsplit_once(&format!("{LAST_OPTION}--program "))
         {
-            *command = format!("{before}{program}");
+            *command = format!("{before}{LAST_OPTION}{program}");
         }
 
         let mut words = Vec::from_iter(command.split(' ').map(str::to_owned));
@@ -56,18 +58,33 @@ impl LocalPaths {
     }
 }
 
-/// A command of ours with the options that select the same node as this one.
+/// A command of ours with the options that reach the same node as this one.
 pub fn on_same_node(context: &Context, command: &str) -> String {
-    let node = match (&context.common.api_url, &context.common.repo) {
-        (Some(url), _) => shell_option("api-url", &redact(url)),
-        (None, Some(repo)) => shell_option("repo", &repo.to_string_lossy()),
-        (None, None) => return command.into(),
+    let common = &context.common;
+    let path_option = |name: &str, path: &Option<PathBuf>| {
+        Some(shell_option(name, &path.as_ref()?.to_string_lossy()))
     };
-    command.replacen(PROGRAM, &format!("{PROGRAM}{node} "), 1)
+    let node = match &common.api_url {
+        Some(url) => Some(shell_option("api-url", &redact(url))),
+        None => path_option("repo", &common.repo),
+    };
+    let options = [
+        node,
+        path_option("api-token-file", &common.api_token_file),
+        path_option("api-ca-file", &common.api_ca_file),
+    ];
+
+    let options = String::from_iter(options.into_iter().flatten().map(|option| option + " "));
+    command.replacen(PROGRAM, &format!("{PROGRAM}{options}"), 1)
 }
 
 /// Prints the explanation of each failed task that has one.
 pub fn explain(context: &Context, job: Option<&str>, failed: &[FailedTask]) {
+    let place = match context.common.api_url {
+        Some(_) => "on that node alone",
+        None => "on this machine",
+    };
+
     let mut text = String::new();
     for task in failed {
         let entry = printable(task.entries.first().map_or("", String::as_str));
@@ -80,10 +97,7 @@ pub fn explain(context: &Context, job: Option<&str>, failed: &[FailedTask]) {
 
         if let Some(command) = &task.repeat {
             let command = printable(&on_same_node(context, command));
-            let _ = writeln!(
-                text,
-                "\nTo run '{entry}' again on this machine:\n  {command}"
-            );
+            let _ = writeln!(text, "\nTo run '{entry}' again {place}:\n  {command}");
         }
     }
 

@@ -60,7 +60,7 @@ pub struct MemberUsage {
     /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not
     /// counted
     pub state: String,
-    /// Number of complete copies of pins and their parts on the member
+    /// Number of complete copies of pins, their parts and task results on the member
     pub roots: u64,
     /// Total size of those copies in bytes
     pub bytes: u64,

@@ -49,7 +49,7 @@ use self::{
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
     base::{CollectMap, platform},
-    cluster::model::handlers::CHUNKER,
+    cluster::model::handlers::{CHUNKER, SENT_KIND},
     cluster::{BoxFuture, model::bundle::Python},
     config::HandlerTable,
     content::{AddOptions, ContentError},
@@ -226,11 +226,19 @@ impl ProcessHandler {
         let repo = context.content.repo().dir().to_owned();
         let task = context.task;
         let fence = context.fence;
+        let is_sent = context.kind == SENT_KIND;
         let handler = self.clone();
         let prepared = crate::base::spawn_blocking(move || {
-            (printed::prepare(&repo, &task, &fence), handler.sandbox())
+            let sandbox = handler.sandbox();
+            let search = match &sandbox {
+                Ok(Some(sandbox)) if is_sent => {
+                    python::without_hidden_venvs(&handler.search_path(), sandbox)
+                }
+                _ => None,
+            };
+            (printed::prepare(&repo, &task, &fence), sandbox, search)
         });
-        let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
+        let (printed, sandbox, search) = prepared.await.map_err(|_| WorkError::Stopped)?;
         let printed = printed.map_err(|error| io(folder.path(), error))?;
 
         let refused = |reason| WorkError::Failed {
@@ -254,12 +262,17 @@ impl ProcessHandler {
             disk: self.limits.disk,
             printed,
         };
+        let mut handler_env = launch.env.clone();
+        if let Some(search) = search {
+            handler_env.entry("PATH".into()).or_insert(search);
+        }
+
         let path = folder.path();
         let order = Order {
             job,
             folder: path.into(),
             task_env: task_env(path, context),
-            handler_env: launch.env.clone(),
+            handler_env,
         };
 
         let mut supervisor = self

@@ -16,13 +16,14 @@ use clap::Args;
 
 use self::source::Source;
 use crate::{
-    base::{HasKind, Kind},
+    base::{HasKind, Kind, cid},
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
         reach,
         tasks::task::{Line, pair},
     },
+    cluster::model::bundle::{MANIFEST, MAX_MANIFEST_BYTES, Manifest},
     content::WalkOptions,
     http::{Client, ClientError, client::AddOptions},
     jobs::{BundleParts, Job, PackedBundle, WorkerPythons, shell_option},
@@ -134,13 +135,16 @@ impl Packer<'_> {
         let programs: Vec<&mut String> = job.program.iter_mut().chain(stage_programs).collect();
 
         let mut options = options.clone();
-        if options != ProgramArgs::default()
-            && !programs.first().is_some_and(|program| is_path(program))
-        {
-            let options = "`--entry`, `--arg`, `--env` and `--requirements`";
-            return Err(Failure::new(format!(
-                "{options} require a `--program` that is an existing file or folder"
-            )));
+        let first = programs.first().map(|program| program.as_str());
+        if options != ProgramArgs::default() && !first.is_some_and(is_path) {
+            if !self.is_packed_with(first, &options).await? {
+                let options = "`--entry`, `--arg`, `--env` and `--requirements`";
+                return Err(Failure::new(format!(
+                    "{options} require a `--program` that is an existing file or folder; those of \
+                     a bundle cannot be changed"
+                )));
+            }
+            options = ProgramArgs::default();
         }
 
         for program in programs.into_iter().filter(|program| is_path(program)) {
@@ -163,6 +167,32 @@ impl Packer<'_> {
             self.line.set("reading the input".into());
         }
         Ok(())
+    }
+
+    /// Whether `program` is the CID of a bundle that has exactly these options, as in the command
+    /// that repeats a failed task.
+    async fn is_packed_with(
+        &self,
+        program: Option<&str>,
+        options: &ProgramArgs,
+    ) -> Result<bool, ClientError> {
+        let Some(bundle) = program.filter(|program| cid::parse(program).is_ok()) else {
+            return Ok(false);
+        };
+
+        let path = format!("{bundle}/{MANIFEST}");
+        let limit = Some(MAX_MANIFEST_BYTES as u64);
+        let reading = async { self.client.cat(&path, 0, limit).await?.json().await };
+        let manifest: Manifest = match reading.await {
+            Ok(manifest) => manifest,
+            // Content that cannot be reached is reported as such; anything else is no bundle.
+            Err(_) => return self.client.entry(bundle).await.map(|_| false),
+        };
+
+        Ok(options.entry.is_none()
+            && options.requirements.is_none()
+            && options.args == manifest.args
+            && BTreeMap::from_iter(options.env.iter().cloned()) == manifest.env)
     }
 
     async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, ClientError> {

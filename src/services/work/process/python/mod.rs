@@ -82,6 +82,23 @@ impl Interpreter {
     }
 }
 
+/// The folders of `search` but those of virtual environments that the sandbox hides, where
+/// `#!/usr/bin/env python3` would find a Python that cannot start. `None` if there are none.
+/// Blocking.
+pub(super) fn without_hidden_venvs(search: &str, sandbox: &Sandbox) -> Option<String> {
+    let is_hidden_venv = |folder: &str| {
+        let Ok(settings) = Path::new(folder).join("../pyvenv.cfg").canonicalize() else {
+            return false;
+        };
+        let granted = sandbox.readable().chain(sandbox.write.clone());
+        let mut granted = granted.filter_map(|path| path.canonicalize().ok());
+        !granted.any(|path| settings.starts_with(path))
+    };
+
+    let kept = Vec::from_iter(search.split(':').filter(|folder| !is_hidden_venv(folder)));
+    Some(kept.join(":")).filter(|kept| kept != search)
+}
+
 /// Finds and caches the first `python3` that works in the sandbox.
 #[derive(Debug, Default)]
 pub(super) struct Finder {
