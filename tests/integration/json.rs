@@ -1165,7 +1165,7 @@ fn demo(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let value = printed.run(&[], "demo", &["--exit", &input]);
     assert_eq!(
         (&value["ok"], &value["steps"].as_array().unwrap().len()),
-        (&true.into(), &18),
+        (&true.into(), &19),
         "{value}"
     );
 }
