@@ -1,5 +1,5 @@
-//! Every member restarts, one at a time as docs/guides/cluster.md says for an upgrade, and clients
-//! notice no failure.
+//! Every member restarts, one at a time as docs/guides/upgrading.md says for an upgrade, and
+//! clients notice no failure.
 
 use std::{
     sync::{
