@@ -7,7 +7,6 @@ for side in first:10 second:11; do
   name=${side%:*}
   ip -n "$NET-$name" addr add "192.168.1.${side#*:}/24" dev "kit-$name"
   ip -n "$NET-$name" link set "kit-$name" up
-  cp -r "$ROOT/docs" "$SCRATCH/$name/docs"
   mkdir -p "$SCRATCH/$name/notes"
   for ((i = 0; i < 20; i++)); do printf 'note %d\nof the second machine\n' "$i" >"$SCRATCH/$name/notes/$i.txt"; done
 done
