@@ -136,15 +136,13 @@ fn a_node_whose_bootstrap_peers_are_gone_returns_through_those_that_it_knew() {
     let address = bootstrap.address();
     let env = [("IPFS_KIT_DISCOVERY_BOOTSTRAP", address.as_str())];
 
-    let other = start(folder.path(), "other", &env);
-    let knows = |daemon: &Daemon, servers: &str| {
-        text_at(&findings(daemon, "dht")[0], "found").starts_with(servers)
-    };
-    until("the other and the bootstrap peer know each other", || {
-        knows(&other, "One") && knows(&bootstrap, "One")
-    });
+    // A peer that dials in is saved only later, once a probe has verified its address.
+    let other = start(folder.path(), "other", &[]);
     let node = start(folder.path(), "node", &env);
-    until("the node has met the other", || knows(&node, "2"));
+    node.ok(&["swarm", "connect", &other.address()]);
+    until("the node has met the other", || {
+        text_at(&findings(&node, "dht")[0], "found").starts_with("2 DHT servers")
+    });
 
     node.stop();
     bootstrap.kill();

@@ -798,7 +798,7 @@ export interface components {
     /** One finding. */
     Finding: {
       /**
-       * `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`,
+       * `peers`, `dht`, `reachability`, `peering`, `autoconf`, `bootstrap`, `router`, `gateway`, `denylist`, `tier`,
        *     `cluster`, `privacy` or `handler`
        */
       about: string
@@ -1504,7 +1504,7 @@ export interface components {
       disk_total: number | null
       /** Peer ID of the member */
       peer: string
-      /** Number of complete copies of pins and their parts on the member */
+      /** Number of complete copies of pins, their parts and task results on the member */
       roots: number
       /**
        * `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not

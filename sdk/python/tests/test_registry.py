@@ -134,15 +134,15 @@ def test_a_push_names_the_checks_that_it_could_not_make(client, tmp_path, monkey
 
     moved = folder.rename(tmp_path / "moved")
     folder.mkdir()
-    for unknown in (moved, folder):
+    for unknown in (folder, moved):
         (unknown / "a").write_text(unknown.name)
         with pytest.warns(UserWarning, match="was not checked"):
             client.datasets.push("unchecked", unknown)
 
     for number in range(1001):
-        (folder / f"{number}.log").touch()
+        (moved / f"{number}.log").touch()
     with pytest.warns(UserWarning, match="only 1000 of 1001"):
-        client.datasets.push("unchecked", folder, ignore="*.log")
+        client.datasets.push("unchecked", moved, ignore="*.log")
 
 
 @pytest.mark.parametrize(

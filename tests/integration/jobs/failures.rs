@@ -103,7 +103,11 @@ fn the_command_of_a_status_keeps_the_options_for_a_script_in_place_of_its_bundle
 
     let world = world();
     world.write("check.sh", "#!/bin/sh\n[ \"$MODE $1\" != 'a b --fast' ]\n");
-    let daemon = world.start("repo", Start::default());
+    let start = Start {
+        env: vec![("IPFS_KIT_TASKS_PROGRAM_AUTHORS", "self")],
+        ..Start::default()
+    };
+    let daemon = world.start("repo", start);
     let token = daemon.json(&["auth", "create", "me", "--scope", "admin"]);
     world.write("token", text_at(&token, "token"));
     let node = format!("ipfs-kit --api-url {} --api-token-file token", daemon.api);
