@@ -162,7 +162,7 @@ fn a_node_whose_bootstrap_peers_are_gone_returns_through_those_that_it_knew() {
 fn proxy_to(target: String) -> (u16, mpsc::Receiver<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    let (heads, received) = mpsc::channel();
+    let (heads, received) = mpsc::sync_channel(64);
 
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
