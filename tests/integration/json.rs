@@ -183,6 +183,9 @@ impl Printed {
             // Only a spread pin has these, and `pinning::spread` checks them.
             let absent = absent
                 .filter(|key| !(command.starts_with("cluster pin ") && key.contains("parts.")));
+            // A list leaves out the explanation of a failure, as the page says.
+            let is_explanation = |key: &str| key.ends_with(".log") || key.ends_with(".repeat");
+            let absent = absent.filter(|key| !(command == "job ls" && is_explanation(key)));
             out.extend(absent.map(|key| format!("{command}: {key}")));
         }
         out
@@ -763,7 +766,7 @@ fn backups_with_content(printed: &mut Printed, master: &Daemon, at: &dyn Fn(&str
 fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let settings = write_file(
         &at("settings.yaml"),
-        "tasks: {handlers: [fail=/bin/false], program_authors: [self]}\n",
+        "tasks: {handlers: [fail=/bin/false], program_authors: [self], program_sandbox: false}\n",
     );
     let extra = vec!["--config", settings.as_str()];
     let start = Start {
@@ -814,8 +817,13 @@ fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         "job pack",
         &[at("over/one").to_str().unwrap(), "--this-node"],
     );
+    let script = write_file(&at("fail.sh"), "#!/bin/sh\necho no luck; exit 1\n");
+    job("job run", &["--program", &script, "--over", &over]);
     let id = text_at(
-        &job("job run", &["fail", "--over", &over, "--detach"]),
+        &job(
+            "job run",
+            &["--program", &script, "--over", &over, "--detach"],
+        ),
         "id",
     );
     assert_eq!(job("job wait", &[&id]), job("job status", &[&id]));

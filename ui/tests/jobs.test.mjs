@@ -183,6 +183,8 @@ step('a detached job says why it failed', async () => {
   await checkRepeats(await checkExplanation('failed-job'))
 
   await ui.follow('Open the task')
+  // Until the job's page is gone, its own card Log would match.
+  await page.getByRole('link', { name: 'Open the task' }).first().waitFor({ state: 'detached' })
   await card('Log').getByText('ValueError').waitFor()
   assert.equal((await logLines())[0], '100%|##########|')
 })

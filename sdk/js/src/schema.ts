@@ -743,9 +743,15 @@ export interface components {
       error: string
       /** Task ID; null if it was not accepted */
       id: string | null
-      /** The end of the task's log, as plain text; only for the first failed task of a stage */
+      /**
+       * The end of the task's log, as plain text; only for the first failed task of a stage, and not
+       *     in a list of jobs
+       */
       log?: string | null
-      /** A shell command that runs this input again on one machine; only for the same task */
+      /**
+       * A shell command that runs this input again on one machine; only for the same task, and not
+       *     in a list of jobs
+       */
       repeat?: string | null
       /** Name of the task's stage */
       stage?: string | null

@@ -116,10 +116,12 @@ pub struct FailedTask {
     /// Name of the task's stage
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<String>,
-    /// The end of the task's log, as plain text; only for the first failed task of a stage
+    /// The end of the task's log, as plain text; only for the first failed task of a stage, and not
+    /// in a list of jobs
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<String>,
-    /// A shell command that runs this input again on one machine; only for the same task
+    /// A shell command that runs this input again on one machine; only for the same task, and not
+    /// in a list of jobs
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat: Option<String>,
 }
