@@ -41,7 +41,7 @@ use crate::{
         },
     },
     http::{
-        Client,
+        Client, ClientError,
         client::{executables::Executables, origin::Base},
         rest::entries::{EntryReply, EntryType},
     },
@@ -186,7 +186,7 @@ pub async fn run(
     let base = Base::of(&location);
     let root = base.address();
     let (top, executables) = futures::try_join!(
-        link.call(async |client| client.entry(&root).await),
+        link.call(async |client| describe_top(client, &root).await),
         link.call(async |client| client.executables(&base).await),
     )?;
 
@@ -245,6 +245,28 @@ pub async fn run(
         warnings: outcome.warnings,
     };
     context.show(&pulled, || text)
+}
+
+/// Describes what is to be pulled. A daemon of an earlier release cannot list entries, but it can
+/// stream a folder, which is all that a first pull needs.
+async fn describe_top(client: &Client, root: &str) -> Result<EntryReply, ClientError> {
+    let missing = match client.entry(root).await {
+        Err(error) if error.kind() == Kind::NotFound => error,
+        described => return described,
+    };
+
+    match client.files_stat(&format!("/ipfs/{root}"), false).await {
+        Ok(stat) if stat.kind == "directory" => Ok(EntryReply {
+            name: String::new(),
+            cid: stat.hash,
+            kind: EntryType::Directory,
+            size: 0,
+            target: String::new(),
+            mode: None,
+            mtime: None,
+        }),
+        _ => Err(missing),
+    }
 }
 
 /// `NAME@NUMBER`, or the last name of the path within the version.
