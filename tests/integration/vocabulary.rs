@@ -378,7 +378,7 @@ fn other_commands_leave_nothing_at_a_mistyped_repo() {
     stdout_of(in_home(home.path(), "--repo letters id"));
     assert!(home.path().join("letters/version").exists());
 
-    // Nobody can mistype the default repo.
+    // The default repo is created, because its path is not typed.
     let id = stdout_of(in_home(home.path(), "id"));
     assert_eq!(stdout_of(in_home(home.path(), "id")), id);
 }

@@ -83,7 +83,7 @@ mod tests {
     fn only_the_path_of_the_program_gets_the_name() {
         for (text, expected) in [
             (
-                "  File \"/my repo/work/1/./program\", line 3, in <module>",
+                "  File \"/my repo/tasks/1/./program\", line 3, in <module>",
                 "  File \"bad.py\", line 3, in <module>",
             ),
             (
