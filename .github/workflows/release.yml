@@ -1,4 +1,4 @@
-# A tag such as v0.2.0 drafts a release with the packages and the chart, and pushes the images to ghcr.io.
+# A tag such as v0.3.0 drafts a release with the packages and the chart, and pushes the images to ghcr.io.
 name: release
 
 on:

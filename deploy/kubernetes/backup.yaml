@@ -23,7 +23,7 @@ spec:
           # The prune runs only after a complete backup.
           initContainers:
             - name: backup
-              image: registry.example/ipfs-kit:0.2.0
+              image: registry.example/ipfs-kit:0.3.0
               command: [ipfs-kit, cluster, backup, --with-content, "$(DESTINATION)", --key-file, /secrets/key]
               env:
                 - {name: IPFS_KIT_API_URL, value: "kit:5001"}
@@ -38,7 +38,7 @@ spec:
                 capabilities: {drop: [ALL]}
           containers:
             - name: prune
-              image: registry.example/ipfs-kit:0.2.0
+              image: registry.example/ipfs-kit:0.3.0
               command: [ipfs-kit, cluster, backups, prune, "$(DESTINATION)", --keep, "14", --key-file, /secrets/key]
               envFrom: *access
               volumeMounts: *mounts

@@ -55,7 +55,7 @@ master:
 worker:
   # Before you lower it, `cluster drain` the last workers; afterwards, `cluster remove` them.
   replicas: 2
-  # An image that can run programs or your handlers, with its tag, such as registry.example/ipfs-kit-worker:0.2.0.
+  # An image that can run programs or your handlers, with its tag, such as registry.example/ipfs-kit-worker:0.3.0.
   image: ""
   # With {tasks: {program_authors: [any]}}, workers run the programs that jobs send.
   settings: {}
