@@ -40,6 +40,18 @@ part() {
   add_inside one && cid=$(on one "ipfs-kit add --only-hash --quiet folder/part") &&
     on office "ipfs-kit cat $cid --timeout 20s" | cmp - "$SCRATCH/one/folder/part"
 }
+is_direct() { connected "$1" "$2" | grep -v p2p-circuit; }
+received() { ip netns exec "$NET-$1" cat /sys/class/net/home/statistics/rx_bytes; }
+leaves_relay() {
+  local before
+  home hotel 8 port && join hotel leecher || return 1
+  ip netns exec "$NET-nat-hotel" nft 'add table ip closed { chain udp_only { type filter hook forward priority -20; meta l4proto udp drop; }; }' &&
+    fetches flat hotel relayed || return 1
+
+  ip netns exec "$NET-nat-hotel" nft delete table ip closed && within 90 is_direct hotel flat && within 10 is_direct flat hotel || return 1
+  before=$(received master)
+  fetches flat hotel direct && [ $(($(received master) - before)) -lt 1000000 ]
+}
 voters() { on one "ipfs-kit cluster status --format json" | jq_true '[.members[] | select(.voter)] | length == 3'; }
 connected() { on "$1" "ipfs-kit peers" | grep "${ID_OF[$2]}"; }
 replaced() {
@@ -54,5 +66,6 @@ check "a member behind a router reads from a public one" fetches flat two direct
 check "another finds a file that no provider record names" part
 check "members behind two routers connect directly" fetches flat office direct
 check "a symmetric router leaves only the master's relay" fetches office mobile relayed
+check "members leave the relay when a router opens for UDP" leaves_relay
 check "two more masters behind NATs continue without the first" replaced
 verdict "sites ($MODE)"

@@ -1,7 +1,8 @@
 //! Connects two members that cannot dial each other directly, with the help of a master.
 //!
 //! A master tells each the other's addresses, and both dial. That suffices if one has a public
-//! address, and between most NATs. Otherwise the master relays the connection, see [`relay`].
+//! address, and between most NATs. Otherwise the master relays the connection, see [`relay`], and
+//! the two are introduced again from time to time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,6 +29,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped
 /// after a second.
 const DIRECT_DIAL_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How often members that a master relays try again to connect directly.
+const RELAYED_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// The workers that one round of [`widen`] connects to.
 const WORKERS_PER_ROUND: usize = 16;
 /// The pause after a round of [`widen`] grows by this for each member, since every member may be
@@ -50,6 +53,17 @@ pub async fn run(link: Arc<Link>) {
             drop(unreached);
         })
         .await;
+}
+
+/// Repeats the introductions of relayed members, since a router may open later. A relay that
+/// carries content would otherwise stay for ever.
+pub async fn leave_relays(link: Arc<Link>) {
+    loop {
+        tokio::time::sleep(RELAYED_RETRY_INTERVAL).await;
+        futures::stream::iter(link.net.peers().tunnelled())
+            .for_each_concurrent(MAX_OUTBOUND, |peer| request_introduction(&link, peer))
+            .await;
+    }
 }
 
 /// Connects to further workers while content is not found. Only roots are announced, so a file in a
@@ -133,6 +147,13 @@ async fn connect(
     is_initiator: bool,
 ) -> Result<(), ClusterError> {
     let peers = link.net.peers();
+    if peers.tunnelled().contains(&peer) {
+        let dial = tokio::time::timeout(DIRECT_DIAL_TIMEOUT, peers.dial_introduced(peer, addrs));
+        let dialled = dial.await;
+        debug!(%peer, ?dialled, "dialled a relayed member directly");
+        return Ok(());
+    }
+
     let relayed = async {
         // The other member's dial may succeed after this one has failed.
         let dial = tokio::time::timeout(DIRECT_DIAL_TIMEOUT, peers.dial_introduced(peer, addrs));

@@ -288,6 +288,7 @@ pub(crate) fn start(
             tasks.spawn("inquiry after elections", elections::inquire(link.clone()));
             tasks.spawn("search for masters", discovery::look(link.clone()));
             tasks.spawn("introductions", introduction::run(link.clone()));
+            tasks.spawn("leaving relays", introduction::leave_relays(link.clone()));
             tasks.spawn("connections to workers", introduction::widen(link.clone()));
         }
 

@@ -212,7 +212,7 @@ async fn write(
         }
 
         // A peer that has restarted asks on a new connection, and what is written to the former one
-        // is lost.
+        // is lost. A relay is left as soon as there is a direct connection.
         let superseded =
             stream.take_if(|(_, io)| inner.net.streams().is_superseded(&peer, Class::Bulk, io));
         if let Some((_, former)) = superseded {

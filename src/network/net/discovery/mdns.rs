@@ -218,11 +218,13 @@ impl Behaviour {
         }
 
         // At the first call the listeners may not have reported all their addresses yet.
-        let reachable =
-            |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
+        let reachable = |address| {
+            address::is_private(address) && address::ip(address).is_some_and(|ip| ip.is_ipv4())
+        };
         if self.seconds == 2 && self.inner.is_some() && !self.listening.iter().any(reachable) {
             info!(
-                "mDNS is waiting for a network: this node's only IPv4 listen address is loopback"
+                "mDNS finds no peers until this node has a private IPv4 address; add peers with \
+                 `ipfs-kit bootstrap add` or `--join`"
             );
         }
     }

@@ -195,8 +195,14 @@ impl Peers {
         ))
     }
 
-    /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the
-    /// same time, QUIC passes the routers of both.
+    /// The peers that are connected only by [`Peers::connect_through`].
+    #[doc(hidden)]
+    pub fn tunnelled(&self) -> Vec<PeerId> {
+        self.dialer.state.tunnelled()
+    }
+
+    /// Dials addresses that the cluster gave, in any profile, unless there is a direct connection.
+    /// When the peer dials this node at the same time, QUIC passes the routers of both.
     #[doc(hidden)]
     pub async fn dial_introduced(
         &self,
@@ -209,7 +215,9 @@ impl Peers {
             self.dialer.book.trust_introduced(address);
         }
 
-        self.dialer.dial(Some(peer), addrs, false).await.map(drop)
+        let is_tunnelled = self.tunnelled().contains(&peer);
+        let dialled = self.dialer.dial(Some(peer), addrs, is_tunnelled).await;
+        dialled.map(drop)
     }
 
     /// Connects to `peer` inside a stream to `relay`. The peer does the same, with the opposite

@@ -202,6 +202,16 @@ impl SwarmState {
             .cloned()
     }
 
+    /// The peers whose connections are all tunnels.
+    pub(super) fn tunnelled(&self) -> Vec<PeerId> {
+        self.inner()
+            .connected
+            .iter()
+            .filter(|(_, connected)| connected.addrs().all(address::is_tunnel))
+            .map(|(peer, _)| *peer)
+            .collect()
+    }
+
     pub(super) fn observed_by(&self, peer: &PeerId) -> Option<IpAddr> {
         self.inner().connected.get(peer)?.observed
     }

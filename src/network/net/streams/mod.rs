@@ -374,11 +374,15 @@ impl Streams {
     }
 
     /// Whether a stream is on an earlier connection than the [latest](Streams::latest) of its
-    /// class.
+    /// class, or on a relayed one while there is a direct one.
     #[doc(hidden)]
     pub fn is_superseded(&self, peer: &PeerId, class: Class, stream: &Stream) -> bool {
-        self.shared
-            .table()
+        let table = self.shared.table();
+        if stream.guard.conn.relayed {
+            return table.of(peer).any(|conn| !conn.relayed);
+        }
+
+        table
             .latest(peer, class)
             .is_some_and(|(_, latest)| !stream.guard.is_on(latest))
     }
