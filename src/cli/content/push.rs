@@ -78,6 +78,9 @@ pub struct PushArgs {
     /// How files are cut, from now on for this name. With buzhash, an insertion costs little
     #[arg(long, value_parser = chunker)]
     chunker: Option<String>,
+    /// Keep this many copies in the cluster, 1 to 16, also of this name's later versions
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16))]
+    copies: Option<u8>,
     /// Push even if that undoes versions which the folder has not pulled
     #[arg(long)]
     force: bool,
@@ -152,6 +155,7 @@ pub async fn run(
         sources: args.from.clone(),
         aliases: args.alias.iter().cloned().collect(),
         chunker: args.chunker.clone(),
+        copies: args.copies,
         ..Draft::default()
     };
 

@@ -9,7 +9,7 @@ use super::{
     },
     model::{Certificate, ClusterError, refused, storage},
     raft::Raft,
-    state::{Command, HOLDS_LEVEL, registry::Position},
+    state::{Command, HOLDS_LEVEL, group::Pool, registry::Position},
 };
 use crate::base::{Kind, Role};
 
@@ -32,6 +32,7 @@ pub async fn answer(
             "a leecher only reads datasets and models",
         )),
         RegistryRequest::Append(append) => {
+            append.pool.map(Pool::checked).transpose()?;
             link.propose_as(append.id, Command::Registry(append), LOG_TIMEOUT)
                 .await?;
             Ok(RpcResponse::Done)

@@ -44,12 +44,15 @@ pub(crate) const FULL_RETENTION_LEVEL: u32 = 7;
 /// From this level on the tasks that one entry accepts share their rows, and there is
 /// [`Command::Batch`].
 pub(super) const BATCH_LEVEL: u32 = 7;
+/// From this level on a version of a dataset or a model may have its own number of copies.
+const VERSION_COPIES_LEVEL: u32 = 7;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.
     pub(crate) fn level(&self) -> u32 {
         match self {
             Command::Batch(_) => BATCH_LEVEL,
+            Command::Registry(append) if append.pool.is_some() => VERSION_COPIES_LEVEL,
             Command::Registry(_) => HOLDS_LEVEL,
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
             Command::Prune { .. } => PRUNE_LEVEL,

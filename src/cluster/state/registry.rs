@@ -11,6 +11,7 @@ use super::{
     Reply, StateError, StateRead, StateReader,
     apply::EntryContext,
     catalog::{Change, Entry, EntryId},
+    group::Pool,
     rows::Table,
 };
 use crate::base::Kind;
@@ -58,6 +59,9 @@ pub struct Append {
     pub replaced: Vec<u64>,
     pub hold: Vec<Entry>,
     pub release: Vec<EntryId>,
+    /// The numbers of copies of the new holds; from feature level 7 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Pool>,
 }
 
 fn key(number: u64) -> String {
@@ -105,7 +109,7 @@ impl EntryContext<'_, '_> {
         // Only this step can be refused, so it comes first.
         let held = self.change_catalog(&Change::Put {
             entries: append.hold.clone(),
-            pool: None,
+            pool: append.pool,
         })?;
         if matches!(held, Reply::Refused { .. }) {
             return Ok(held);

@@ -72,6 +72,7 @@ pub struct PushOptions {
     rehash: bool,
     force: bool,
     chunker: Option<String>,
+    copies: Option<u8>,
     cache_folder: Option<PathBuf>,
 }
 
@@ -130,6 +131,12 @@ impl PushOptions {
         self
     }
 
+    /// Sets the number of copies in the cluster, which the name remembers for its later pushes.
+    pub fn copies(mut self, copies: u8) -> Self {
+        self.copies = Some(copies);
+        self
+    }
+
     /// Sets the folder in whose subfolder `ipfs_kit` the CIDs of pushed files and the versions of
     /// folders are kept. The default is `$XDG_CACHE_HOME` or `~/.cache`, as for the command.
     pub fn cache_folder(mut self, folder: impl Into<PathBuf>) -> Self {
@@ -158,6 +165,7 @@ impl PushOptions {
             sources: self.sources,
             aliases: self.aliases,
             chunker: self.chunker,
+            copies: self.copies,
             ..Draft::default()
         })
     }

@@ -247,6 +247,11 @@ impl History {
         earlier.find_map(|row| row.packing.chunker.clone())
     }
 
+    /// The number of copies that the name remembers for its next version.
+    pub fn copies(&self) -> Option<u8> {
+        self.versions.iter().find_map(|row| row.packing.copies)
+    }
+
     /// Fails if a push of these files, which were changed from the version `base`, would undo the
     /// changes of a later version. A base that this name never had cannot be compared.
     pub fn check_base(&self, base: &Cid, content: &Cid, packing: &Packing) -> Result<()> {

@@ -166,21 +166,33 @@ impl Registry {
             Authority::Leader(cluster) | Authority::Upgrading(cluster) => Some(cluster),
         };
 
+        if draft.copies.is_some() && cluster.is_none() {
+            return Err(ClusterError::NotMember.into());
+        }
+
         let history = self.history(collection, &draft.name).await?;
         let manifest = Manifest {
             content: root,
             record,
             chunker: chosen_chunker(draft)?.or_else(|| history.chunker_at(u32::MAX)),
+            copies: draft.copies.or(history.copies()),
             executables: draft.executables.clone(),
         };
         let packing = manifest.packing();
+        if packing.pool()?.is_some() && matches!(authority, Authority::Upgrading(_)) {
+            return Err(RegistryError::Invalid(
+                "a version can have its own number of copies once all masters are upgraded".into(),
+            ));
+        }
+
         // The commit checks this again; here it spares the wait for copies.
         check_base(&history, draft, &root, &packing)?;
         let unchecked = Box::pin(self.check_left_out(&history, &root, draft)).await?;
 
         let is_in_parts = match authority {
             Authority::Leader(cluster) => {
-                self.is_for_parts(cluster, root, manifest.record.size.unwrap_or(0), wait)
+                let bytes = manifest.record.size.unwrap_or(0);
+                self.is_for_parts(cluster, root, bytes, packing.pool()?, wait)
                     .await?
             }
             _ => false,
@@ -236,6 +248,7 @@ impl Registry {
             latest.record == manifest.record
                 && latest.has_files(&manifest.content, &manifest.packing())
                 && history.chunker_at(latest.number) == manifest.chunker
+                && latest.packing.copies == manifest.copies
         };
         let Some(latest) = latest.filter(is_equal) else {
             return Ok(None);
@@ -278,6 +291,7 @@ impl Registry {
         wait: bool,
     ) -> Result<Version> {
         let id = candidate.id;
+        let pool = candidate.packing.pool()?;
         let owner = Owner::Versions(format!("{}:{}", candidate.collection, candidate.draft.name))
             .to_string();
         // The lease has its own key, so that a late renewal cannot give the version's hold an
@@ -294,11 +308,12 @@ impl Registry {
                     expires_ms: Some(cluster.expiry_in(LEASE_TTL).await?),
                     ..lease.clone()
                 },
+                pool,
             )
             .await?;
         }
 
-        let is_leased = match (renew(cluster, &lease).await, authority) {
+        let is_leased = match (renew(cluster, &lease, pool).await, authority) {
             (Ok(()), _) => true,
             // The masters are of a release that has no owners of pins.
             (Err(ClusterError::Outdated { .. }), Authority::Upgrading(_)) => false,
@@ -509,12 +524,13 @@ async fn shortfall(cluster: &Cluster, status: &PinStatus) -> Option<String> {
     cluster.pin_details(status.cid).await.ok()??.zone_risk()
 }
 
-async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {
+/// Adds or renews a lease. Without a `pool` it keeps its numbers of copies.
+async fn renew(cluster: &Cluster, lease: &Entry, pool: Option<Pool>) -> Result<(), ClusterError> {
     let entry = Entry {
         expires_ms: Some(cluster.expiry_in(LEASE_TTL).await?),
         ..lease.clone()
     };
-    Box::pin(cluster.put_entries(vec![entry], None)).await
+    Box::pin(cluster.put_entries(vec![entry], pool)).await
 }
 
 /// Renews a lease periodically. Returns the last error once renewals have failed for so long that
@@ -523,7 +539,7 @@ async fn keep_renewing(cluster: &Cluster, lease: &Entry) -> ClusterError {
     let mut renewed = time::now();
     loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;
-        match renew(cluster, lease).await {
+        match renew(cluster, lease, None).await {
             Ok(()) => renewed = time::now(),
             Err(error) if renewed.elapsed() >= LEASE_TTL => return error,
             Err(error) => debug!(%error, "failed to renew a push's lease; will retry"),

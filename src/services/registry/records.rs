@@ -61,12 +61,13 @@ pub(super) struct Manifest {
     /// Its size is not part of the block.
     pub record: Record,
     pub chunker: Option<String>,
+    pub copies: Option<u8>,
     pub executables: BTreeSet<String>,
 }
 
 impl Manifest {
     pub fn packing(&self) -> Packing {
-        Packing::new(self.chunker.clone(), &self.executables)
+        Packing::new(self.chunker.clone(), self.copies, &self.executables)
     }
 }
 
@@ -88,6 +89,9 @@ pub(super) fn to_dag_json(manifest: &Manifest, nonce: [u8; 16]) -> Vec<u8> {
     if let Some(chunker) = &manifest.chunker {
         json["chunker"] = json!(chunker);
     }
+    if let Some(copies) = manifest.copies {
+        json["copies"] = json!(copies);
+    }
     if !manifest.executables.is_empty() {
         json["executables"] = json!(manifest.executables);
     }
@@ -105,6 +109,7 @@ pub(super) fn from_manifest(dag_json: &[u8]) -> Option<Manifest> {
         sources: Vec<String>,
         content: BTreeMap<String, String>,
         chunker: Option<String>,
+        copies: Option<u8>,
         #[serde(default)]
         executables: BTreeSet<String>,
     }
@@ -127,6 +132,7 @@ pub(super) fn from_manifest(dag_json: &[u8]) -> Option<Manifest> {
         content: root,
         record,
         chunker: manifest.chunker,
+        copies: manifest.copies,
         executables: manifest.executables,
     })
 }

@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use super::{Collection, Move, RegistryError, Result};
 use crate::{
     base::{Cid, PeerId, cbor},
+    cluster::replication::Pool,
     metadata::Record,
     store::pins::{Owner, OwnerKind},
 };
@@ -70,17 +71,31 @@ pub(super) struct VersionRow {
 pub(super) struct Packing {
     /// The chunker that the name remembers.
     pub chunker: Option<String>,
+    /// The number of copies that the name remembers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
     /// A hash of the list of executable files, unless that is empty.
     pub executables: Option<String>,
 }
 
 impl Packing {
-    pub fn new(chunker: Option<String>, executables: &BTreeSet<String>) -> Packing {
+    pub fn new(
+        chunker: Option<String>,
+        copies: Option<u8>,
+        executables: &BTreeSet<String>,
+    ) -> Packing {
         let hash = || HEXLOWER.encode(&Sha256::digest(cbor::to_vec(executables))[..16]);
         Packing {
             chunker,
+            copies,
             executables: (!executables.is_empty()).then(hash),
         }
+    }
+
+    /// The numbers of copies of the version's hold; `None` if it follows the cluster's settings.
+    pub fn pool(&self) -> Result<Option<Pool>> {
+        let pool = self.copies.map(|target| Pool::new(None, target, None));
+        Ok(pool.transpose()?)
     }
 
     fn is_plain(&self) -> bool {

@@ -22,12 +22,13 @@ impl Registry {
         cluster: &Cluster,
         root: Cid,
         bytes: u64,
+        pool: Option<Pool>,
         wait: bool,
     ) -> Result<bool> {
         if bytes <= SMALL_BYTES {
             return Ok(false);
         }
-        let Some(limits) = Box::pin(cluster.part_limits(Pool::default())).await? else {
+        let Some(limits) = Box::pin(cluster.part_limits(pool.unwrap_or_default())).await? else {
             return Ok(false);
         };
 
@@ -57,8 +58,13 @@ impl Registry {
 
     /// Adds the lease of a new version with its content as a part, so that the content is held from
     /// now on.
-    pub(super) async fn hold_in_parts(&self, cluster: &Cluster, lease: Entry) -> Result<()> {
+    pub(super) async fn hold_in_parts(
+        &self,
+        cluster: &Cluster,
+        lease: Entry,
+        pool: Option<Pool>,
+    ) -> Result<()> {
         let parts = Box::pin(self.content.cut(lease.cid, SMALL_BYTES)).await?;
-        Ok(Box::pin(cluster.hold_spread(lease, None, parts)).await?)
+        Ok(Box::pin(cluster.hold_spread(lease, pool, parts)).await?)
     }
 }

@@ -182,6 +182,7 @@ impl Registry {
         for row in rows {
             let owner = Owner::Versions(row.full_name()).to_string();
             if let Some(version) = row.version().filter(|version| version.is_held) {
+                append.pool = version.packing.pool()?;
                 append.hold.push(Entry {
                     name: Some(row.reference(version.number)),
                     ..Entry::new(&owner, version.id)
@@ -426,12 +427,16 @@ impl Registry {
     }
 }
 
-/// Keeps the first rows that fit into one log entry. True if all do.
+/// Keeps the first rows that fit into one log entry, whose versions must all have the same number
+/// of copies. True if all fit.
 fn truncate_to_entry(rows: &mut Vec<Row>) -> bool {
+    let copies_of = |row: &Row| row.version().map(|version| version.packing.copies);
+    let first_copies = rows.iter().find_map(copies_of);
+
     let mut bytes = 0;
     let excess = rows.iter().position(|row| {
         bytes += cbor::to_vec(row).len() + HOLD_BYTES;
-        bytes > MAX_APPEND_BYTES
+        bytes > MAX_APPEND_BYTES || (row.version().is_some() && copies_of(row) != first_copies)
     });
     rows.truncate(excess.map_or(rows.len(), |count| count.max(1)));
     excess.is_none()

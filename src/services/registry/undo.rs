@@ -155,7 +155,10 @@ impl Registry {
                 self.commit_version(&candidate).await?
             }
             Authority::Leader(cluster) => {
-                candidate.is_in_parts = self.is_for_parts(cluster, content, size, true).await?;
+                let pool = candidate.packing.pool()?;
+                candidate.is_in_parts = self
+                    .is_for_parts(cluster, content, size, pool, true)
+                    .await?;
                 Box::pin(self.copy_and_commit(cluster, authority, &candidate, true)).await?
             }
             Authority::Upgrading(_) => {

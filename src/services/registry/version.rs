@@ -53,6 +53,9 @@ pub struct Draft {
     /// The chunker that the name remembers from now on
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunker: Option<String>,
+    /// The number of copies in the cluster, 1 to 16, which the name remembers from now on
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
     /// The percent-encoded paths of executable files. A folder stands for all files below it
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub executables: BTreeSet<String>,
@@ -89,6 +92,9 @@ pub struct Version {
     /// The chunker that the name remembers for its pushes; null for the node's default
     #[serde(default)]
     pub chunker: Option<String>,
+    /// The number of copies that the cluster keeps; null for its setting pins.target_copies
+    #[serde(default)]
+    pub copies: Option<u8>,
     /// Whether the manifest lists files that are executable
     #[serde(default)]
     pub has_executables: bool,
@@ -241,6 +247,7 @@ impl Version {
                 })
                 .collect(),
             chunker: row.packing.chunker.clone(),
+            copies: row.packing.copies,
             has_executables: row.packing.executables.is_some(),
             author: row.author.to_string(),
             created_ms: row.created_ms,

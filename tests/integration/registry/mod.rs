@@ -1,6 +1,7 @@
 //! Datasets and models: versions, aliases, lineage, and their way to other members.
 
 mod agreement;
+mod copies;
 mod follow;
 mod hub;
 mod poor_links;

@@ -35,11 +35,13 @@ class AsyncRegistry:
         ignore: Sequence[str] = (),
         chunker: str | None = None,
         force: bool = False,
+        copies: int | None = None,
     ) -> Json:
         """Makes a local folder or file, or stored content, the next version, once it has its copies. Symbolic links are followed.
 
         A folder that lacks the changes of a later version raises `ConflictError`, unless you `force` it. `ignore` has rules as in
-        .gitignore, after those of the folder's .ipfsignore. The name remembers a `chunker`, such as "buzhash".
+        .gitignore, after those of the folder's .ipfsignore. The name remembers a `chunker`, such as "buzhash",
+        and the number of `copies` in the cluster.
         """
         if (path is None) == (cid is None):
             raise ValueError("pass either a local path or cid=")
@@ -51,6 +53,8 @@ class AsyncRegistry:
         version |= {"sources": words(sources), "aliases": words(aliases)}
         if chunker:
             version["chunker"] = chunker
+        if copies is not None:
+            version["copies"] = copies
         body: Json = {"kind": self._kind, "content": cid, "version": version}
         if not wait:
             body["no_wait"] = True

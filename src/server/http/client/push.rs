@@ -173,6 +173,7 @@ impl Client {
         let request = UploadRequest {
             version_of: Some(format!("{kind}:{}", draft.name)),
             cluster: true,
+            copies: draft.copies,
             ..UploadRequest::default()
         };
         let incremental = Incremental {
@@ -257,8 +258,9 @@ impl Client {
     /// Sends a push. A daemon of an earlier release gets it without the fields that it refuses.
     async fn send_push(&self, mut request: RegistryPush) -> Result<Version, ClientError> {
         const ROUTE: &str = "/api/v1/registry/push";
+        let has_new_options = request.version.chunker.is_some() || request.version.copies.is_some();
         match self.post_json(ROUTE, &request).await {
-            Err(error) if error.is_unknown_to_daemon() && request.version.chunker.is_none() => {}
+            Err(error) if error.is_unknown_to_daemon() && !has_new_options => {}
             reply => return reply,
         }
 

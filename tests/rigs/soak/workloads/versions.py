@@ -6,13 +6,16 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from ..content import Files
-from ..harness import expect, require, until
+from ..harness import COPIES, expect, require, until
 from ..model import Hold, Register
 from .base import Action, Workload
+from .pins import MANY_COPIES
 
 NAME = "soak"
 ALIAS = "production"
 KINDS = ["dataset", "model"]
+# Datasets follow the cluster's setting.
+OWN_COPIES = {"model": MANY_COPIES}
 MAX_VERSIONS = 5
 
 
@@ -90,14 +93,15 @@ class Versions(Workload):
         message = f"push-{next(self.numbers)}"
         with self.offered(files) as content:
             asked_at = time.monotonic()
-            body = {"kind": kind, "content": content.cid, "version": {"name": NAME, "message": message, "aliases": aliases}}
+            draft = {"name": NAME, "message": message, "aliases": aliases, "copies": OWN_COPIES.get(kind)}
+            body = {"kind": kind, "content": content.cid, "version": draft}
             pushed = self.insist([message, content.cid], lambda: self.member().post("registry/push", body))
             self.note_number(kind, pushed)
 
-            hold = Hold(pushed["reference"], pushed["id"], content)
+            hold = Hold(pushed["reference"], pushed["id"], content, OWN_COPIES.get(kind, COPIES))
             # A push that says that it lacks copies has not promised them yet.
             if pushed.get("warnings"):
-                until(f"the first copies of {hold}", lambda: expect(self.checks.status(hold)["replicated"], pushed["warnings"]))
+                until(f"the first copies of {hold}", lambda: expect(self.checks.status(hold)["complete"] >= hold.copies, pushed))
             self.promise(hold, asked_at)
 
         version = Version(kind, pushed["version"], message, hold)
