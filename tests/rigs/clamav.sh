@@ -73,4 +73,6 @@ check "  then a clean file is refused" refused 'the scanner' clamd.conf add clam
 
 check "a node runs clamscan without signatures" serve unarmed "clamscan --database $SCRATCH/empty -"
 check "  it refuses a clean file" refused 'the scanner' clamd.conf add clamd.conf
+check "a node runs clamscan without the dash" serve dashless "clamscan --database $SCRATCH/signatures"
+check "  it refuses the marker" refused 'has not read all' marked.txt add marked.txt
 verdict ClamAV

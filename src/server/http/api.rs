@@ -124,6 +124,11 @@ impl Api {
                  `ipfs-kit auth create NAME --scope read,write`",
             ));
         }
+        if let Some(fault) = self.access.scanner_fault().0 {
+            notices.push(format!(
+                "warning: {fault}, so uploads without `admin` are refused; see `api.scanner`"
+            ));
+        }
         if self.tls.is_none() && !self.bound.ip().is_loopback() {
             notices.push(String::from(
                 "note: the API listens beyond loopback without TLS, so tokens and content cross \

@@ -198,6 +198,21 @@ fn a_scanner_that_fails_refuses_the_file() {
     let (status, reply) = missing.post("add", "a.txt", b"text");
     let reason = "failed to run the scanner ./no-such-scanner";
     assert!(status == 403 && reply.contains(reason), "{reply}");
+
+    let (_, _, report) = call(&missing.daemon, &missing.token, "GET /api/v2/doctor", "");
+    assert!(report.contains("no-such-scanner is missing"), "{report}");
+}
+
+#[test]
+fn a_scanner_that_leaves_bytes_unread_admits_nothing() {
+    let node = Checked::start(&[(SCANNER, "dd bs=1 count=4")]);
+    for bytes in [5, 1_000_000] {
+        let (status, reply) = node.post("add", "a.txt", &vec![b'a'; bytes]);
+        assert!(
+            status == 403 && reply.contains("has not read all of it"),
+            "{reply}"
+        );
+    }
 }
 
 #[test]

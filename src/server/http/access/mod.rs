@@ -35,7 +35,7 @@ pub use scope::Scope;
 pub use token_file::read_token;
 pub(crate) use tokens::{Grant, TokenError};
 pub use tokens::{Tokens, new_secret};
-pub(crate) use upload_checks::UploadChecks;
+pub(crate) use upload_checks::{ScannerFault, UploadChecks};
 pub(crate) use work::Work;
 
 use super::{
@@ -203,6 +203,11 @@ impl Access {
                 .is_some_and(|tokens| tokens.may_exist())
     }
 
+    pub(crate) fn scanner_fault(&self) -> ScannerFault {
+        let fault = self.checker.as_deref().map(Checker::scanner_fault);
+        fault.unwrap_or_default()
+    }
+
     /// Calls `handler` if the request may use `route`.
     pub async fn serve<F: Future<Output = Response>>(
         &self,
@@ -226,6 +231,9 @@ impl Access {
             && route.path.starts_with(AUTH_ROUTES)
         {
             request.extensions_mut().insert(tokens.clone());
+        }
+        if route.path.ends_with("/doctor") {
+            request.extensions_mut().insert(self.scanner_fault());
         }
 
         let caller = self.authenticate(request.headers(), remote(&request)).await;

@@ -13,7 +13,7 @@ use crate::{
     base::{Multiaddr, time, units::plural},
     cluster::model::ClusterError,
     deny::ListFile,
-    http::HttpError,
+    http::{HttpError, access::ScannerFault},
     net::{PortMapping, Reachability},
     node::{Node, Online},
     routing::http::Service,
@@ -35,7 +35,7 @@ pub struct DoctorReply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// `peers`, `dht`, `reachability`, `peering`, `autoconf`, `bootstrap`, `router`, `gateway`, `denylist`, `tier`,
-    /// `cluster`, `privacy` or `handler`
+    /// `scanner`, `cluster`, `privacy` or `handler`
     pub about: String,
     /// Whether the check passed
     pub ok: bool,
@@ -52,6 +52,23 @@ pub(super) fn finding(about: &str, found: impl Into<String>, advice: Option<Stri
         found: found.into(),
         advice,
     }
+}
+
+/// As [`doctor`], and also examines the scanner of the API that is asked.
+pub(super) async fn with_scanner(
+    node: State<Node>,
+    ScannerFault(fault): ScannerFault,
+) -> Result<Json<DoctorReply>, HttpError> {
+    let mut reply = doctor(node).await?;
+    if let Some(fault) = fault {
+        let found = format!("Uploads without `admin` are refused, because {fault}.");
+        let advice = "Install the program, or correct `api.scanner` and restart the daemon.";
+        reply
+            .findings
+            .push(finding("scanner", found, Some(advice.into())));
+        reply.healthy = false;
+    }
+    Ok(reply)
 }
 
 /// Examines the node's connections.
@@ -75,8 +92,9 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
             .first()
             .map(ToString::to_string)
             .unwrap_or_default();
-        let advice =
-            format!("Run `ipfs-kit connect {address}/p2p/{peer}` to retry now and see the error.");
+        let advice = format!(
+            "Run `ipfs-kit swarm connect {address}/p2p/{peer}` to retry now and see the error."
+        );
         finding(
             "peering",
             format!("The peer {peer} is not connected."),
@@ -197,9 +215,9 @@ fn deny_list(file: &ListFile) -> Finding {
 fn peers(connected: usize, is_public: bool) -> Finding {
     let advice = if is_public {
         "Check that this machine can reach the internet, and that the peers in \
-         `ipfs-kit bootstrap list` are running."
+         `ipfs-kit bootstrap ls` are running."
     } else {
-        "Start another node in this network, or run `ipfs-kit connect ADDRESS`. To use the public \
+        "Start another node in this network, or run `ipfs-kit swarm connect ADDRESS`. To use the public \
          IPFS network, start the daemon with `--profile public`."
     };
 

@@ -74,7 +74,7 @@ fn node() -> Vec<Route> {
             "/api/v1/doctor",
             Read,
             "Check how well the node is connected",
-            doctor::doctor,
+            doctor::with_scanner,
         )
         .note("As `doctor`."),
         Route::get(
@@ -210,7 +210,7 @@ fn members() -> Vec<Route> {
             "List the join tokens that have not expired",
             cluster::tokens,
         )
-        .note("As `cluster token list`.")
+        .note("As `cluster token ls`.")
         .unaudited(),
         Route::post(
             "/api/v1/cluster/token/revoke",

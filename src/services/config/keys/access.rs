@@ -115,10 +115,20 @@ fn check_media_types(value: &Value) -> Result<(), String> {
             .is_some_and(|(family, name)| is_name(family) && (name == "*" || is_name(name)))
     };
 
-    match list(value)?.iter().find(|text| !is_type(text)) {
-        Some(text) => Err(format!("has '{text}', which is not TYPE/SUBTYPE or TYPE/*")),
-        None => Ok(()),
+    for text in list(value)? {
+        if !is_type(text) {
+            return Err(format!("has '{text}', which is not TYPE/SUBTYPE or TYPE/*"));
+        }
+
+        let lowercase = text.to_lowercase();
+        let name = lowercase.strip_prefix("text/");
+        if name.is_some_and(|name| !["*", "plain", "html", "xml"].contains(&name)) {
+            return Err(format!(
+                "has '{text}', which a file's bytes do not show; such files count as text/plain"
+            ));
+        }
     }
+    Ok(())
 }
 
 fn check_origins(value: &Value) -> Result<(), String> {

@@ -60,6 +60,10 @@ impl Checker {
         })
     }
 
+    pub fn scanner_fault(&self) -> ScannerFault {
+        ScannerFault(self.scanner.as_ref().and_then(Scanner::fault))
+    }
+
     /// Refuses a request that could keep unchecked content. The handler of any other gets the
     /// checks.
     pub fn admit(self: &Arc<Self>, route: &Route, request: &mut Request) -> Result<(), Refusal> {
@@ -194,6 +198,20 @@ impl UploadChecks {
 impl Input for UploadChecks {}
 
 impl FromRequestParts<Node> for UploadChecks {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Node) -> Result<Self, Infallible> {
+        Ok(parts.extensions.get().cloned().unwrap_or_default())
+    }
+}
+
+/// Why the scanner cannot run, if there is one.
+#[derive(Clone, Default)]
+pub(crate) struct ScannerFault(pub Option<String>);
+
+impl Input for ScannerFault {}
+
+impl FromRequestParts<Node> for ScannerFault {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &Node) -> Result<Self, Infallible> {

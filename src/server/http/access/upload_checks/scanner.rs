@@ -1,17 +1,23 @@
 //! Runs the program of `api.scanner` on a file, which waits in a temporary file without a name.
+//!
+//! The program reads the file from a pipe, because that shows whether it has read all of it.
 
 use std::{
     fs::File,
     io::{self, Seek},
     os::unix::fs::FileExt,
+    pin::pin,
     process::ExitStatus,
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::{io::AsyncWriteExt, process::Command, sync::Semaphore};
+use rustix::{
+    fs::Access,
+    process::{Pid, Signal, kill_process_group},
+};
+use tokio::{io::AsyncWriteExt, net::unix::pipe, process::Command, sync::Semaphore};
 use tokio_util::io::ReaderStream;
 
 use super::refused;
@@ -41,6 +47,15 @@ pub(super) struct Scanner {
     permits: Semaphore,
 }
 
+/// How a run of the scanner has ended.
+enum Verdict {
+    Admitted,
+    Refused(ExitStatus),
+    /// It has exited with 0, but has not seen the whole file.
+    Unread,
+    TimedOut,
+}
+
 /// Kills a process and its descendants when it is dropped.
 struct ProcessGroup(Option<Pid>);
 
@@ -65,6 +80,20 @@ impl Scanner {
         })
     }
 
+    /// Says so if the program cannot be run, which refuses every upload.
+    pub fn fault(&self) -> Option<String> {
+        let folders = if self.program.contains('/') {
+            self.repo.dir().into()
+        } else {
+            std::env::var_os("PATH").unwrap_or_default()
+        };
+        let can_run = std::env::split_paths(&folders)
+            .map(|folder| folder.join(&self.program))
+            .any(|file| file.is_file() && rustix::fs::access(&file, Access::EXEC_OK).is_ok());
+
+        (!can_run).then(|| format!("the scanner {} is missing or not executable", self.program))
+    }
+
     /// Reads a whole file, and returns its bytes if the scanner admits them.
     pub async fn scan(
         &self,
@@ -77,16 +106,23 @@ impl Scanner {
 
         file.rewind().map_err(buffering_failed)?;
         let reason = match self.run(&file, &output, &errors).await {
-            Ok(Some(status)) if status.success() => {
+            Ok(Verdict::Admitted) => {
                 file.rewind().map_err(buffering_failed)?;
                 let file = tokio::fs::File::from_std(file);
                 return Ok(ReaderStream::with_capacity(file, PIECE_BYTES).boxed());
             }
-            Ok(Some(status)) => match first_line(&output).or_else(|| first_line(&errors)) {
-                Some(line) => format!("the scanner reported {line:?} ({status})"),
-                None => format!("the scanner did not admit it ({status})"),
-            },
-            Ok(None) => format!("the scanner did not finish within {:?}", self.time_limit),
+            Ok(Verdict::Refused(status)) => {
+                match first_line(&output).or_else(|| first_line(&errors)) {
+                    Some(line) => format!("the scanner reported {line:?} ({status})"),
+                    None => format!("the scanner did not admit it ({status})"),
+                }
+            }
+            Ok(Verdict::Unread) => "the scanner has not read all of it; `api.scanner` must name a \
+                 program that reads standard input to its end, such as `clamdscan -`"
+                .to_owned(),
+            Ok(Verdict::TimedOut) => {
+                format!("the scanner did not finish within {:?}", self.time_limit)
+            }
             Err(error) => format!(
                 "failed to run the scanner {}: {error}; see the node's setting `api.scanner`",
                 self.program
@@ -121,14 +157,13 @@ impl Scanner {
         Ok(file.into_std().await)
     }
 
-    /// The scanner's exit status; `None` if it has reached the time limit.
-    async fn run(
-        &self,
-        input: &File,
-        output: &File,
-        errors: &File,
-    ) -> io::Result<Option<ExitStatus>> {
+    async fn run(&self, input: &File, output: &File, errors: &File) -> io::Result<Verdict> {
         let _permit = self.permits.acquire().await.map_err(io::Error::other)?;
+
+        let (reader, writer) = io::pipe()?;
+        let mut writer = pipe::Sender::from_owned_fd(writer.into())?;
+        let file = tokio::fs::File::from_std(input.try_clone()?);
+        let mut file = tokio::io::BufReader::with_capacity(PIECE_BYTES, file);
 
         let variables = VARIABLES
             .into_iter()
@@ -138,15 +173,31 @@ impl Scanner {
             .env_clear()
             .envs(variables)
             .current_dir(self.repo.dir())
-            .stdin(input.try_clone()?)
+            .stdin(reader.try_clone()?)
             .stdout(output.try_clone()?)
             .stderr(errors.try_clone()?)
             .process_group(0)
             .spawn()?;
         let _group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
 
-        let ended = tokio::time::timeout(self.time_limit, child.wait()).await;
-        ended.ok().transpose()
+        // Dropping the writer ends the scanner's input.
+        let feeding = async move { tokio::io::copy_buf(&mut file, &mut writer).await };
+        let mut ending = pin!(tokio::time::timeout(self.time_limit, child.wait()));
+        let (ended, is_fed) = tokio::select! {
+            biased;
+            fed = feeding => {
+                fed?;
+                (ending.await, true)
+            }
+            ended = &mut ending => (ended, false),
+        };
+
+        Ok(match ended.ok().transpose()? {
+            None => Verdict::TimedOut,
+            Some(status) if !status.success() => Verdict::Refused(status),
+            Some(_) if is_fed && rustix::io::ioctl_fionread(&reader)? == 0 => Verdict::Admitted,
+            Some(_) => Verdict::Unread,
+        })
     }
 
     fn temporary_file(&self) -> Result<File, HttpError> {
@@ -205,7 +256,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn only_some_scanners_run_at_once() {
         let script = format!(
-            "touch running.$$; sleep 0.05; set -- running.*; rm running.$$; \
+            "cat >/dev/null; touch running.$$; sleep 0.05; set -- running.*; rm running.$$; \
              [ $# -le {CONCURRENT_SCANS} ]"
         );
         let errors = errors_of(&script, TIME_LIMIT, 3 * CONCURRENT_SCANS).await;
