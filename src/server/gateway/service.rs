@@ -172,8 +172,13 @@ impl Gateway {
         };
         headers.insert(header::VARY, HeaderValue::from_static(vary));
 
-        // The operator's headers must not let a cache keep a private cluster's content.
-        headers.extend(self.options.headers.clone());
+        // The operator's headers must not let a cache keep an error, or a private cluster's content.
+        let mut added = self.options.headers.clone();
+        if response.status().is_client_error() || response.status().is_server_error() {
+            added.remove(header::CACHE_CONTROL);
+            added.remove(header::EXPIRES);
+        }
+        response.headers_mut().extend(added);
         if self.node.is_private() {
             access::protect(response.status(), response.headers_mut());
         }

@@ -113,13 +113,20 @@ const OWN_HEADERS: [HeaderName; 9] = [
 /// Reads the items of `gateway.headers`. A variable or `config set` splits a value at its commas,
 /// so an item that does not begin with a name, a colon and a space continues the one before.
 pub(super) fn headers(items: &[String]) -> Result<HeaderMap, String> {
+    // `NAME:VALUE` is a mistake, unlike a URL or the time in a date.
+    let is_cramped = |item: &str| {
+        item.split_once(':').is_some_and(|(name, value)| {
+            name.parse::<HeaderName>().is_ok() && !value.starts_with("//")
+        })
+    };
+
     let mut lines = Vec::<(HeaderName, String)>::new();
     for item in items {
         let parts = item.split_once(": ");
         let named = parts.and_then(|(name, value)| Some((name.parse().ok()?, value.trim().into())));
         match (named, lines.last_mut()) {
             (Some(line), _) => lines.push(line),
-            (None, Some((_, value))) if !item.contains(':') || item.contains("://") => {
+            (None, Some((_, value))) if !is_cramped(item) => {
                 *value = format!("{value}, {item}");
             }
             (None, _) => return Err(format!("has '{item}' instead of 'NAME: VALUE'")),

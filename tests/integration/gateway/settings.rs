@@ -65,7 +65,7 @@ fn only_whole_responses_of_text_are_compressed() {
 #[test]
 fn the_operators_headers_replace_the_gateways_own() {
     let headers = "X-Frame-Options: DENY,Access-Control-Allow-Origin: https://a.test,\
-                   Cache-Control: public, max-age=5";
+                   Cache-Control: public, max-age=5,Expires: Thu, 01 Jan 2099 00:00:00 GMT";
     let gateway = Gateway::with_env("", &[("IPFS_KIT_GATEWAY_HEADERS", headers)]);
 
     for path in [ONE, "/ipfs/nonsense"] {
@@ -75,8 +75,11 @@ fn the_operators_headers_replace_the_gateways_own() {
             answer.header("access-control-allow-origin"),
             "https://a.test"
         );
-        assert_eq!(answer.header("cache-control"), "public, max-age=5");
+        let may_be_cached = answer.header("cache-control") == "public, max-age=5";
+        assert_eq!(may_be_cached, path == ONE);
     }
+    let answer = gateway.get(ONE, &[]);
+    assert_eq!(answer.header("expires"), "Thu, 01 Jan 2099 00:00:00 GMT");
 
     let repo = gateway.daemon.stop();
     for (value, reason) in [
