@@ -42,12 +42,13 @@ Examples:
     },
     /// Remove peers
     #[command(after_help = json_help::<BootstrapOutput>("Prints the peers that were removed.
+After one of the public network's peers is removed, the list no longer follows changes of those.
 
 Examples:
   ipfs-kit bootstrap rm /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
   ipfs-kit bootstrap rm --all"))]
     Rm {
-        /// Addresses as `list` prints them, or peer IDs for all addresses of a peer
+        /// Addresses as `bootstrap ls` prints them, or peer IDs for all addresses of a peer
         #[arg(value_name = "PEER", required_unless_present = "all")]
         peers: Vec<String>,
         /// Remove all bootstrap peers

@@ -79,6 +79,7 @@ Examples:
   ipfs-kit config show
   ipfs-kit config show --verbose                    with descriptions and allowed values
   ipfs-kit config show --format json"))]
+    #[command(aliases = ["ls", "list"])]
     Show {},
     /// Save the current settings to a new file
     #[command(after_help = json_help::<SaveOutput>(
@@ -523,6 +524,18 @@ fn note_effect(key: &Key, path: &Path, context: &Context) {
             .map_or("no file".to_owned(), |file| file.display().to_string());
         context.note(&format!(
             "note: the daemon of this repo does not read this file; it reads {read}"
+        ));
+        return;
+    }
+
+    if key.name == "discovery.bootstrap"
+        && let Ok(list) = context.repo().map(|repo| repo.join("bootstrap"))
+        && list.exists()
+    {
+        context.note(&format!(
+            "note: the list that `ipfs-kit bootstrap` has made takes the place of this setting; \
+             delete {} and restart the daemon to apply it",
+            list.display()
         ));
         return;
     }

@@ -10,7 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::{Node, NodeError, bootstrap, retrieval};
 use crate::{
     base::{backoff::Backoff, retry::Retry, spawn_blocking, text_file, time},
-    config::{Retrieval, autoconf::PublicHosts},
+    config::{
+        Retrieval,
+        autoconf::{PUBLIC_URL, PublicHosts},
+    },
     routing::http::hide_path,
     store::write_atomic,
     web::{self, Body, Client, ClientOptions, Request},
@@ -158,7 +161,11 @@ impl Node {
 
         let fetched = self.inner.autoconf.fetched.lock();
         Some(Refresh {
-            url: hide_path(url),
+            url: if url == PUBLIC_URL {
+                url.clone()
+            } else {
+                hide_path(url)
+            },
             outcome,
             fetched_ms: fetched.as_ref().map(|fetched| fetched.time_ms),
         })

@@ -161,6 +161,11 @@ impl Node {
             let mut lines: String = own.iter().map(|peer| format!("{peer}\n")).collect();
             if has_auto {
                 lines += &format!("{AUTO}\n");
+            } else if !own.is_empty() && node.network()?.has_auto {
+                warn!(
+                    "the bootstrap peers no longer follow the public network's; \
+                     `ipfs-kit bootstrap add default` undoes that"
+                );
             }
 
             // The next start would refuse a larger file.

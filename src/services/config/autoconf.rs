@@ -5,11 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::{Multiaddr, id_text},
-    net::PUBLIC_BOOTSTRAP,
-    routing::http::Endpoint,
-};
+use super::address;
+use crate::{base::Multiaddr, net::PUBLIC_BOOTSTRAP, routing::http::Endpoint};
 
 /// The document of the public network, which Kubo uses by default.
 pub const PUBLIC_URL: &str = "https://conf.ipfs-mainnet.org/autoconf.json";
@@ -117,7 +114,9 @@ impl PublicHosts {
         let listed = dht
             .and_then(|dht| dht.native_config?.bootstrap)
             .unwrap_or_default();
-        let usable = listed.iter().filter_map(|text| id_text::decode(text).ok());
+        let usable = listed
+            .iter()
+            .filter_map(|text| address::with_peer(text).ok());
         let bootstrap = Vec::from_iter(usable.take(MAX_PEERS));
         if bootstrap.is_empty() {
             return Err(format!("it lists no usable bootstrap peer of {DHT_SYSTEM}"));
@@ -165,7 +164,12 @@ mod tests {
     #[test]
     fn a_document_gives_the_routers_that_add_to_the_dht() {
         let all = [PROVIDERS, FURTHER_READS[0], FURTHER_READS[1]];
-        let peers = ["/future/7", "/ip4/192.0.2.1/tcp/4001"];
+        let peers = [
+            "/future/7",
+            PUBLIC_BOOTSTRAP[0],
+            "",
+            "/ip4/192.0.2.1/tcp/4001",
+        ];
         let hosts = parse(json!({
             "AutoConfSchema": 1,
             "AutoConfTTL": 1,

@@ -82,7 +82,11 @@ pub(super) const KEYS: &[Key] = &[
     )
     .default(|| Value::List(vec![AUTO.into()]))
     .check(|value| {
-        list(value)?
+        let peers = list(value)?;
+        if peers.len() > 1 && peers.iter().any(|text| text == NONE) {
+            return Err("has `none` together with other items".into());
+        }
+        peers
             .iter()
             .filter(|text| ![AUTO, NONE].contains(&text.as_str()))
             .try_for_each(|text| address::with_peer(text).map(drop).map_err(unusable))
