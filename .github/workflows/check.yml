@@ -58,6 +58,17 @@ jobs:
         continue-on-error: true
         timeout-minutes: 30
 
+  book:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Build the manual, and check its links
+        run: .ci/run book
+
   scripts:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
