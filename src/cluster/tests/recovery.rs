@@ -158,7 +158,7 @@ async fn a_new_master_is_made_from_a_backup() {
             .pin_status(pin)
             .await
             .ok()?
-            .filter(|status| status.complete() == 1)
+            .filter(|status| status.holders().contains(&worker.net.local_peer()))
     })
     .await;
     stop_all([worker, master]).await;
