@@ -60,7 +60,7 @@ pub enum StoreError {
     /// The storage limit is reached.
     // Clients recognise this error by `storage.max` in its text.
     #[error(
-        "storage is full: {} of {} used, {} needed. Run `ipfs-kit unpin` and `ipfs-kit repo gc`, \
+        "storage is full: {} of {} used, {} needed. Run `ipfs-kit pin rm` and `ipfs-kit repo gc`, \
          or raise `storage.max`",
         format_size(*used),
         format_size(*limit),

@@ -61,7 +61,7 @@ impl Repo {
 pub(super) fn to_newest(dir: &Path) -> Result<(), StoreError> {
     let migration = run(dir, STEPS, None)?;
     if !migration.steps.is_empty() {
-        info!(
+        warn!(
             from = migration.from,
             to = migration.to,
             "migrated the repo to the newest layout; older versions of ipfs-kit cannot open it"

@@ -159,7 +159,7 @@ def storage_is_raised() -> None:
 def fewer_masters_need_a_confirmation_each_time() -> None:
     await_masters(3)
     for pod in "kit-master-1", "kit-master-2":
-        assert_fails(upgrade("master.replicas=1"), f"cluster remove {pod}")
+        assert_fails(upgrade("master.replicas=1"), f"cluster rm {pod}")
         run(f"kubectl annotate pod {pod} ipfs-kit/removed=true")
     run(upgrade("master.replicas=1"))
     await_masters(1)

@@ -52,6 +52,29 @@ struct Source {
 }
 
 #[test]
+fn messages_name_commands_as_the_help_shows_them() {
+    let root = ipfs_kit::cli::commands();
+    let mut breaches = Vec::new();
+
+    for source in sources() {
+        for advice in source.product.split("`ipfs-kit ").skip(1) {
+            let quoted = advice.split('`').next().unwrap();
+            let mut command = &root;
+            for word in quoted.split_whitespace().filter(|word| *word != "\\") {
+                let Some(below) = command.find_subcommand(word) else {
+                    break;
+                };
+                if below.get_name() != word || below.is_hide_set() {
+                    breaches.push(format!("{}: {quoted}", source.path));
+                }
+                command = below;
+            }
+        }
+    }
+    assert_eq!(breaches, [""; 0]);
+}
+
+#[test]
 fn imports_follow_the_layers() {
     let layers = layers();
     let mut violations = Vec::new();

@@ -187,7 +187,7 @@ fn pin_commands_work() {
             .contains("service not known")
     );
     assert!(daemon.fails(&["pin", "frobnicate"]).contains("frobnicate"));
-    assert!(daemon.fails(&["pin"]).contains("pin CID"));
+    assert!(daemon.fails(&["pin"]).contains("pin add CID"));
 
     // Many arguments on standard input, in one request.
     let files = temp.path().join("many");

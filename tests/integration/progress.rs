@@ -270,7 +270,7 @@ fn waiting_commands_report_missing_peers_at_once() {
                 for expected in [
                     &format!("waiting for {ABSENT}"),
                     "no peer is connected",
-                    "ipfs-kit connect ADDR",
+                    "ipfs-kit swarm connect ADDR",
                     "--timeout",
                 ] {
                     assert!(seen.contains(expected), "{args:?}: {expected}: {seen:?}");

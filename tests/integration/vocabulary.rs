@@ -1,12 +1,18 @@
 //! One verb and one flag for each idea in all commands, shortened IDs, and commands without `init`.
 
-use std::{collections::BTreeMap, fs, io::Read, path::Path, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::Read,
+    path::Path,
+    process::Command,
+};
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::common::{
     ABSENT, Daemon, Start, all_commands, binary, ok_on, run_on, shown_name, stderr_of, stdout_of,
-    text_at, write_file,
+    text_at, until, write_file,
 };
 
 /// Each verb that the help shows, with other words for its idea. The first is accepted for it.
@@ -42,14 +48,11 @@ const APPLIES: [(&str, &[&str]); 12] = [
 ];
 
 /// Where a command breaks these rules, and why. Each must still be needed.
-const EXCEPTIONS: [(&str, &str); 4] = [
+const EXCEPTIONS: [(&str, &str); 2] = [
     // It also moves the job from this node to the cluster. `--no-wait` is its synonym.
     ("job run", "detach"),
     // The moved pin keeps its numbers of copies.
     ("cluster pin update", "copies"),
-    // The record of a version, which members exchange, has no number of copies.
-    ("dataset push", "copies"),
-    ("model push", "copies"),
 ];
 
 fn words(line: &str) -> Vec<&str> {
@@ -102,12 +105,11 @@ fn each_idea_shows_one_flag_and_has_it_wherever_it_applies() {
             }
         }
 
-        for (flag, companion) in [
-            ("wait", "no-wait"),
-            ("copies", "min-copies"),
-            ("copies", "max-copies"),
-        ] {
-            assert_eq!(takes(command, flag), takes(command, companion), "{words}");
+        assert_eq!(takes(command, "wait"), takes(command, "no-wait"), "{words}");
+        // A push waits for all its copies, and its version records only their number.
+        let has_range = takes(command, "copies") && !words.ends_with(" push");
+        for flag in ["min-copies", "max-copies"] {
+            assert_eq!(takes(command, flag), has_range, "{words}");
         }
         if takes(command, "wait") || takes(command, "copies") {
             assert!(APPLIES.iter().any(|(it, _)| it == words), "list `{words}`");
@@ -123,7 +125,7 @@ fn each_idea_shows_one_flag_and_has_it_wherever_it_applies() {
 
 #[test]
 fn a_command_without_copies_names_the_one_that_has_them() {
-    for line in ["dataset push pets . --copies 3", "pin add x --copies=3"] {
+    for line in ["job run sh --copies 3", "pin add x --copies=3"] {
         let out = binary().args(words(line)).output().unwrap();
         assert_eq!(out.status.code(), Some(2));
         let error = String::from_utf8_lossy(&out.stderr);
@@ -165,6 +167,18 @@ fn add_names_the_pin_of_the_cluster_and_waits_for_its_copies() {
         let local = master.text(&["pin", "ls", "-l"]);
         assert_eq!(local.contains(&format!("{cid} recursive {name}")), is_local);
     }
+
+    let file = write_file(&folder.path().join("lacking"), "lacking");
+    let output = master.run(&["add", "--copies", "3", "--wait", &file]);
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && notes.contains("only 1 of 3 copies"),
+        "{notes}"
+    );
+    assert!(
+        notes.contains("3 copies need 3 masters or workers"),
+        "{notes}"
+    );
 
     let error = master.fails_line("add --no-pin --name d");
     assert!(error.contains("`--no-pin` makes none"), "{error}");
@@ -254,6 +268,45 @@ fn a_prefix_of_an_id_works_in_every_command_and_only_a_terminal_gets_headings() 
         let error = master.fails_line(line);
         assert!(error.contains(reason), "{error}");
     }
+}
+
+#[test]
+fn a_prefix_names_a_member_and_a_join_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = Daemon::found(&folder.path().join("repo"), &Start::default());
+
+    let undrain = |chars: usize| master.run(&["cluster", "undrain", &master.peer[..chars]]);
+    until("the member is known by its prefix", || {
+        undrain(12).status.success()
+    });
+    assert!(!undrain(11).status.success());
+    let id = master.json(&["id", &master.peer[..12]]);
+    assert!(id.to_string().contains(&master.peer), "{id}");
+
+    master.json_line("cluster token create --role worker");
+    let tokens = || master.json_line("cluster token ls")["tokens"].clone();
+    let id = text_at(&tokens()[0], "id");
+    master.fails_line(&format!("cluster token revoke {}", &id[..3]));
+    master.json_line(&format!("cluster token revoke {}", &id[..4]));
+    assert_eq!(tokens()[0]["revoked"], true);
+}
+
+#[test]
+fn a_list_of_all_tasks_has_each_once_while_they_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = Daemon::found(&folder.path().join("repo"), &Start::default());
+    let batch = write_file(
+        &folder.path().join("batch"),
+        "{\"kind\": \"noop\"}\n".repeat(400),
+    );
+    master.ok(&["task", "batch", &batch]);
+
+    until("all tasks have ended", || {
+        let listed = master.text(&["task", "ls", "--state", "all"]);
+        let ids = Vec::from_iter(listed.lines().map(|line| words(line)[0]));
+        assert_eq!(ids.len(), BTreeSet::from_iter(&ids).len(), "{listed}");
+        listed.matches(" completed ").count() == 400
+    });
 }
 
 #[test]
@@ -410,4 +463,11 @@ fn the_daemon_migrates_its_repo_unless_that_is_forbidden() {
         start(flag);
         assert_eq!(version(), newest);
     }
+
+    fs::write(repo.join("version"), "1").unwrap();
+    let notes = String::from_utf8(run_on(&repo, &["pin", "ls"]).stderr).unwrap();
+    assert!(
+        notes.contains("older versions of ipfs-kit cannot open it"),
+        "{notes}"
+    );
 }

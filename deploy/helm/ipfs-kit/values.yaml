@@ -53,7 +53,7 @@ master:
   tolerations: []
 
 worker:
-  # Before you lower it, `cluster drain` the last workers; afterwards, `cluster remove` them.
+  # Before you lower it, `cluster drain` the last workers; afterwards, `cluster rm` them.
   replicas: 2
   # An image that can run programs or your handlers, with its tag, such as registry.example/ipfs-kit-worker:0.3.0.
   image: ""

@@ -805,7 +805,7 @@ export interface components {
     Finding: {
       /**
        * `peers`, `dht`, `reachability`, `peering`, `autoconf`, `bootstrap`, `router`, `gateway`, `denylist`, `tier`,
-       *     `cluster`, `privacy` or `handler`
+       *     `scanner`, `cluster`, `privacy` or `handler`
        */
       about: string
       /** The remedy; null when none is needed */
@@ -2347,6 +2347,11 @@ export interface components {
       chunker: string | null
       /** CID of the version's files */
       cid: string
+      /**
+       * The number of copies that the cluster keeps; null for its setting pins.target_copies
+       * @default null
+       */
+      copies: number | null
       /** Time of the push, in milliseconds since 1970 */
       created_ms: number
       /**
@@ -7482,6 +7487,8 @@ export interface components {
               based_on?: string | null
               /** The chunker that the name remembers from now on */
               chunker?: string | null
+              /** The number of copies in the cluster, 1 to 16, which the name remembers from now on */
+              copies?: number | null
               /** The percent-encoded paths of executable files. A folder stands for all files below it */
               executables?: string[]
               /**

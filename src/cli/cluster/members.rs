@@ -43,12 +43,13 @@ Examples:
     #[command(after_help = json_help::<ChangedMember>("\
 A removed member's tasks run elsewhere, and its copies become local pins named `cluster`. It joins
 again if it is started with a valid secret or token. Several members are removed in turn, with one
-output each, until one fails.
+output each, until one fails. `cluster peers` lists all members, including leechers.
+
 A lost member is removed even if it has the only copy of a pin: keep its repo while
 `cluster pin ls --state under-replicated` lists any pins.
+
 Removing a master revokes the join tokens that it created, but not its copy of the cluster's key:
 `cluster rekey` replaces that.
-`cluster peers` lists all members, including leechers.
 
 Examples:
   ipfs-kit cluster rm 12D3Koo..."))]

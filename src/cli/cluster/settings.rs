@@ -20,6 +20,7 @@ pub enum ClusterConfigCommand {
     /// Show the settings of the cluster
     #[command(after_help = json_help::<SettingsReply>("Examples:
   ipfs-kit cluster config show"))]
+    #[command(aliases = ["ls", "list"])]
     Show,
     /// Change a setting on all members at once
     #[command(after_help = json_help::<SettingReply>("\

@@ -378,7 +378,9 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
 
     write_metadata(node.client(), &roots, &args.store).await?;
     if args.store.wait {
-        cluster::pins::wait_for_copies(node.client(), context, &cluster_pins, time::now()).await?;
+        let waiting =
+            cluster::pins::wait_for_copies(node.client(), context, &cluster_pins, time::now());
+        args.store.copies.warn_if_lacking(&waiting.await?);
     }
     node.close().await;
 

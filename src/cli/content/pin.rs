@@ -187,7 +187,7 @@ impl Item for VerifiedPin {
 pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         None if args.add.paths.is_empty() => Err(Failure::new(
-            "no CID given; run `ipfs-kit pin CID`, or see `ipfs-kit pin --help` for subcommands",
+            "no CID given; run `ipfs-kit pin add CID`, or see `ipfs-kit pin --help` for subcommands",
         )),
         None => add(args.add, context).await,
         Some(PinCommand::Add(args)) => add(args, context).await,

@@ -37,11 +37,12 @@ pub struct SwarmArgs {
 /// The subcommands of `swarm`.
 #[derive(Subcommand, Debug)]
 pub enum SwarmCommand {
-    /// List the connected peers; the same as `peers`
+    /// List the connected peers
     #[command(after_help = json_help::<PeersOutput>("Examples:
   ipfs-kit swarm peers"))]
+    #[command(aliases = ["ls", "list"])]
     Peers(PeersArgs),
-    /// Connect to a peer; the same as `connect`
+    /// Connect to a peer
     #[command(after_help = json_help::<ConnectOutput>("Examples:
   ipfs-kit swarm connect /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."))]
     Connect(ConnectArgs),

@@ -26,7 +26,7 @@ With --api-url, commands send the token in IPFS_KIT_API_TOKEN or --api-token-fil
 
 Examples:
   ipfs-kit auth create laptop --scope read,write
-  ipfs-kit auth list"
+  ipfs-kit auth ls"
 )]
 pub struct AuthArgs {
     #[command(subcommand)]

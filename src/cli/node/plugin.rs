@@ -14,7 +14,7 @@ use crate::{
     after_help = "Plugins are programs that the settings file lists under `plugins`.
 
 Examples:
-  ipfs-kit plugin list"
+  ipfs-kit plugin ls"
 )]
 pub struct PluginArgs {
     #[command(subcommand)]

@@ -247,7 +247,7 @@ mod tests {
         assert!(
             text(&reply, Duration::MAX)
                 .unwrap()
-                .contains("ipfs-kit connect ADDR")
+                .contains("ipfs-kit swarm connect ADDR")
         );
 
         reply.waits.clear();

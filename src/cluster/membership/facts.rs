@@ -228,20 +228,26 @@ pub(crate) async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, Cluster
     payload!(link, Members, response)
 }
 
-/// The member with this name or peer ID. A leecher's name counts only if no master or worker has
-/// it.
+/// The member with this name, or whose peer ID begins so. A leecher's name counts only if no master
+/// or worker has it.
 pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterError> {
-    if let Ok(peer) = id_text::decode(name) {
+    let is_prefix = Facts::is_peer_prefix(name);
+    if !is_prefix && let Ok(peer) = id_text::decode(name) {
         return Ok(peer);
     }
 
     let mut named = list(link).await?;
-    named.retain(|_, facts| facts.name == name);
-    if named
-        .values()
-        .any(|facts| facts.role != Some(Role::Leecher))
-    {
-        named.retain(|_, facts| facts.role != Some(Role::Leecher));
+    if is_prefix {
+        // Members choose their names, so a name must not stand in for another member's ID.
+        named.retain(|peer, facts| facts.name == name || peer.to_string().starts_with(name));
+    } else {
+        named.retain(|_, facts| facts.name == name);
+        if named
+            .values()
+            .any(|facts| facts.role != Some(Role::Leecher))
+        {
+            named.retain(|_, facts| facts.role != Some(Role::Leecher));
+        }
     }
 
     match Vec::from_iter(named.into_keys()).as_slice() {

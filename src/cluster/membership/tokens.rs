@@ -21,6 +21,9 @@ pub use crate::cluster::state::admission::TokenRecord;
 /// The timeout for writing or reading a token's record. It is short, since a token also works
 /// without one.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The length of a token's id in hexadecimal digits, and of the shortest prefix that stands for it.
+const ID_CHARS: usize = 32;
+const MIN_PREFIX_CHARS: usize = 4;
 
 /// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader,
 /// as its own state may be old.
@@ -69,20 +72,21 @@ pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
     }
 }
 
-/// Revokes a token, which is given whole or by its id.
+/// Revokes a token, which is given whole, by its id, or by the start of its id.
 pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, ClusterError> {
     link.master("revoke join tokens")?;
 
     let unknown = || {
         let why = "there is no such join token, or it has expired; run \
-                   `ipfs-kit cluster token list` to see the ids";
+                   `ipfs-kit cluster token ls` to see the ids";
         refused(Kind::NotFound, why)
     };
     let whole = token.parse::<Token>().ok();
     let id: [u8; 16] = match &whole {
         Some(whole) => whole.id,
         None => {
-            let bytes = HEX.decode(token.trim().as_bytes()).map_err(|_| unknown())?;
+            let id = expand_id(link, token.trim()).await?;
+            let bytes = HEX.decode(id.as_bytes()).map_err(|_| unknown())?;
             bytes.try_into().map_err(|_| unknown())?
         }
     };
@@ -99,6 +103,23 @@ pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, Clus
         Ok(record)
     })
     .await
+}
+
+/// The id of the recorded token that begins with `text`, or else the text itself.
+async fn expand_id(link: &Link, text: &str) -> Result<String, ClusterError> {
+    if !(MIN_PREFIX_CHARS..ID_CHARS).contains(&text.len()) {
+        return Ok(text.into());
+    }
+
+    let records = link.rows::<Tokens>(REQUEST_TIMEOUT).await?;
+    let mut ids = records.into_keys().filter(|id| id.starts_with(text));
+    match (ids.next(), ids.next()) {
+        (Some(_), Some(_)) => Err(refused(
+            Kind::Conflict,
+            format!("`{text}` is ambiguous: give more characters of the token's id"),
+        )),
+        (id, _) => Ok(id.unwrap_or_else(|| text.into())),
+    }
 }
 
 /// Revokes the recorded tokens that the master `node` has created.

@@ -123,11 +123,11 @@ fn unresponsive(member: &MemberStatus) -> Option<Alert> {
     let (name, remedy) = match state {
         ShownState::Logged(MemberState::Lost) if role == Role::Master => (
             "member-lost",
-            "restart it, or remove it with `ipfs-kit cluster remove` and add another master",
+            "restart it, or remove it with `ipfs-kit cluster rm` and add another master",
         ),
         ShownState::Logged(MemberState::Lost) => (
             "member-lost",
-            "restart it, or remove it with `ipfs-kit cluster remove`; keep its repo as long as \
+            "restart it, or remove it with `ipfs-kit cluster rm`; keep its repo as long as \
              it may hold the only copy of a pin",
         ),
         ShownState::Suspect => (
@@ -202,7 +202,7 @@ pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option
 
     let message = format!(
         "{} members are called {name}, including {first} and {second}: give each a unique \
-         `node.name`, and remove those that no longer exist with `ipfs-kit cluster remove`",
+         `node.name`, and remove those that no longer exist with `ipfs-kit cluster rm`",
         peers.len()
     );
     Some(alert("name-duplicated", Some(*first), message))

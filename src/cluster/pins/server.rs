@@ -605,7 +605,7 @@ fn only_copy(peer: PeerId, cid: Cid, is_other_holder_leaving: bool) -> ClusterEr
     } else {
         format!(
             "{peer} has the only copy of {cid}. Run `ipfs-kit cluster drain {peer}` and wait \
-             until `ipfs-kit cluster status` is ok, or pass `--force` to `cluster remove` or \
+             until `ipfs-kit cluster status` is ok, or pass `--force` to `cluster rm` or \
              `cluster leave` to accept the loss"
         )
     };

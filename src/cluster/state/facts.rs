@@ -48,6 +48,15 @@ impl Facts {
         self.place == Some(Facts::place_of(&self.name))
     }
 
+    /// Whether a text is the start of a peer ID, with at least four characters beyond those that all
+    /// Ed25519 keys share. Some such texts are valid peer IDs themselves, but of no key.
+    #[doc(hidden)]
+    pub fn is_peer_prefix(text: &str) -> bool {
+        const SHARED: &str = "12D3KooW";
+        const WHOLE_CHARS: usize = 52;
+        text.starts_with(SHARED) && (SHARED.len() + 4..WHOLE_CHARS).contains(&text.len())
+    }
+
     /// Whether a text can be a name: it is safe to print, and neither a peer ID nor a node ID.
     pub fn is_name(text: &str) -> bool {
         let is_node = text

@@ -38,6 +38,15 @@ impl Pool {
     /// # Errors
     /// [`ClusterError::Refused`] unless the numbers ascend from 1 to at most [`MAX_COPIES`].
     pub fn new(min: Option<u8>, target: u8, max: Option<u8>) -> Result<Pool, ClusterError> {
+        if !(1..=MAX_COPIES).contains(&target) {
+            return Err(ClusterError::Refused {
+                kind: Kind::Invalid,
+                message: format!(
+                    "invalid number of copies {target}: expected a number from 1 to {MAX_COPIES}"
+                ),
+            });
+        }
+
         let min = min.unwrap_or(1);
         let max = max.unwrap_or(target.saturating_add(1).min(MAX_COPIES));
         if ![1, min, target, max, MAX_COPIES].is_sorted() {

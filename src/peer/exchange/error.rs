@@ -79,7 +79,7 @@ pub enum ExchangeError {
 impl ExchangeError {
     /// What to do about a fetch that has no peer to ask.
     #[doc(hidden)]
-    pub const NO_PEER_ADVICE: &str = "run `ipfs-kit connect ADDR`; the public IPFS network \
+    pub const NO_PEER_ADVICE: &str = "run `ipfs-kit swarm connect ADDR`; the public IPFS network \
         needs `ipfs-kit daemon --profile public`";
 
     /// The message of [`ExchangeError::NotFound`]. Errors that wrap it leave out its advice, which

@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NameError {
     #[error(
-        "invalid name {text:?}: expected a key's ID (k51…, see `ipfs-kit key list -l`) or a \
+        "invalid name {text:?}: expected a key's ID (k51…, see `ipfs-kit key ls -l`) or a \
          domain with a DNSLink"
     )]
     BadName { text: String },
@@ -35,7 +35,7 @@ pub enum NameError {
          expires"
     )]
     TooManyRecords { limit: usize },
-    #[error("no key named {name} was found; run `ipfs-kit key list` to see the keys")]
+    #[error("no key named {name} was found; run `ipfs-kit key ls` to see the keys")]
     NoKey { name: String },
     #[error("key with name '{name}' already exists")]
     KeyExists { name: String },

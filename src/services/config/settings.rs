@@ -488,8 +488,7 @@ fn check_json(text: &str) -> Result<(), tree::ParseError> {
 /// A message about an unknown setting.
 pub fn unknown(name: &str) -> String {
     if name == plugins::KEY {
-        return "edit the settings file to change plugins; `ipfs-kit plugin list` shows them"
-            .into();
+        return "edit the settings file to change plugins; `ipfs-kit plugin ls` shows them".into();
     }
 
     if crate::cluster::settings::own_keys().any(|key| key.name == name) {

@@ -31,7 +31,7 @@ pub enum Error {
 impl Error {
     pub fn unknown_job(id: &str) -> Self {
         let message = format!(
-            "there is no job `{}`; run `ipfs-kit job list` to see the jobs",
+            "there is no job `{}`; run `ipfs-kit job ls` to see the jobs",
             id.escape_debug()
         );
         Error::refused(Kind::NotFound, message)

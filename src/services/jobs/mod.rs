@@ -152,7 +152,7 @@ impl Jobs {
             .await
             .is_err()
         {
-            warn!("timed out cancelling the tasks of this node's jobs; check `ipfs-kit task list`");
+            warn!("timed out cancelling the tasks of this node's jobs; check `ipfs-kit task ls`");
         }
 
         // A daemon does this when it starts, but this repo may never have one.

@@ -8,7 +8,7 @@ use crate::base::{HasKind, Kind};
 /// Why a request about a plugin failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
-    #[error("there is no plugin {0:?}; run `ipfs-kit plugin list` to see the configured plugins")]
+    #[error("there is no plugin {0:?}; run `ipfs-kit plugin ls` to see the configured plugins")]
     Unknown(String),
     #[error("the plugin {name} has no method {method:?}; available methods: {offered:?}")]
     NoMethod {

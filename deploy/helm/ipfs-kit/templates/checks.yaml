@@ -85,7 +85,7 @@
     {{- $pod := printf "%s-master-%d" $name $number }}
     {{- if ne (lookup "v1" "Pod" $namespace $pod | dig "metadata" "annotations" "ipfs-kit/removed" "") "true" }}
       {{- fail (cat (printf "lowering master.replicas from %d to %d can lose the quorum." $before $masters)
-        (printf "Run 'ipfs-kit cluster remove %s' first, and confirm that with" $pod)
+        (printf "Run 'ipfs-kit cluster rm %s' first, and confirm that with" $pod)
         (printf "'kubectl -n %s annotate pod %s ipfs-kit/removed=true'" $namespace $pod)) }}
     {{- end }}
   {{- end }}

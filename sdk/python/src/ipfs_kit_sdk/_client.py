@@ -280,7 +280,8 @@ class AsyncIPFSClient(Base, MapCalls):
         from . import _tables
 
         # A task that changes its state meanwhile is listed twice.
-        tasks = list({task["id"]: task async for task in self.tasks("all")}.values())
+        pages = self._session.pages(Request("GET /api/v2/tasks", {"state": "all"}), "tasks")
+        tasks = list({task["id"]: task async for task in pages}.values())
         return _tables.state(
             members=await self.cluster_peers(),
             resources=(await self._session.call(Request("GET /api/v2/cluster/resources")))["members"],
@@ -333,9 +334,16 @@ class AsyncIPFSClient(Base, MapCalls):
         """Ends a task and its processes."""
         return await self._session.call(Request("POST /api/v2/tasks/cancel", body={"id": id}))
 
-    def tasks(self, state: str | None = None) -> AsyncGenerator[Json, None]:
+    async def tasks(self, state: str | None = None) -> AsyncGenerator[Json, None]:
         """The tasks in a state, or "all"; by default those that have not ended."""
-        return self._session.pages(Request("GET /api/v2/tasks", {"state": state}), "tasks")
+        # The pages go through the states in turn, so a task that advances meanwhile comes again.
+        unfinished: set[str] = set()
+        async for task in self._session.pages(Request("GET /api/v2/tasks", {"state": state}), "tasks"):
+            if task["id"] in unfinished:
+                continue
+            if task["state"] in ("pending", "assigned", "running"):
+                unfinished.add(task["id"])
+            yield task
 
     # Datasets and models
 

@@ -149,7 +149,7 @@ def get_node_resource_utilization(state: _State, node_id: str) -> dict[str, floa
 
 
 def find_tasks_by_status(state: _State, status: str) -> list[Json]:
-    """Rows of `tasks`; as in `task list`, "running" includes "assigned"."""
+    """Rows of `tasks`; as in `task ls`, "running" includes "assigned"."""
     wanted = (status, "assigned") if status == "running" else (status,)
     return [task for task in _rows(state, "tasks") if task["state"] in wanted]
 

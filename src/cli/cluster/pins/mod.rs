@@ -74,6 +74,18 @@ impl CopyOptions {
         }
     }
 
+    /// Warns of the pins that have their minimum, but not yet the requested copies.
+    pub fn warn_if_lacking(&self, pins: &[ReplicasReply]) {
+        let Some(copies) = self.copies else { return };
+        for pin in pins.iter().filter(|pin| pin.complete < copies.into()) {
+            crate::cli::output::warn(&format!(
+                "{} has only {} of {copies} copies so far; `--min-copies {copies}` makes `--wait` \
+                 wait for all",
+                pin.cid, pin.complete
+            ));
+        }
+    }
+
     /// Checks the numbers before any work is done.
     pub fn check(&self) -> Result<(), Failure> {
         self.copies
@@ -255,6 +267,8 @@ pub async fn add(
     copies: &CopyOptions,
     name: Option<&str>,
 ) -> Result<Vec<String>, ClientError> {
+    copies.warn_if_unattainable(client).await;
+
     let mut request = json!(copies);
     if let Some(name) = name {
         request["name"] = name.into();

@@ -1,5 +1,7 @@
 //! The subcommands of `task` that list, follow, explain, cancel and repeat tasks.
 
+use std::collections::HashSet;
+
 use clap::{Subcommand, builder::PossibleValuesParser};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -200,6 +202,8 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
         listing.remark(&format!("{:53} {:9} KIND\n", "ID", "STATE"));
     }
     let mut after = None::<String>;
+    // The pages go through the states in turn, so a task that advances meanwhile comes again.
+    let mut unfinished = HashSet::new();
 
     loop {
         let query = [("state", state), ("after", after.as_deref())];
@@ -210,6 +214,13 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
         let page: TasksReply = client.get_json("/api/v1/tasks", &query).await?;
 
         for task in page.tasks {
+            if unfinished.contains(&task.id) {
+                continue;
+            }
+            if matches!(task.state.as_str(), "pending" | "assigned" | "running") {
+                unfinished.insert(task.id.clone());
+            }
+
             listing.item(&task, || {
                 let kind = task.kind.as_deref().unwrap_or_default();
                 format!(

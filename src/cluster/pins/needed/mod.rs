@@ -55,7 +55,7 @@ enum Obstacle {
     #[error(
         "the pin {pin} has no complete copy and may need any block. Its links may be on the member \
          {member}, which does not answer or runs an earlier release: start or upgrade that member, \
-         or run `ipfs-kit cluster remove {member}` or `ipfs-kit cluster pin rm {pin}`"
+         or run `ipfs-kit cluster rm {member}` or `ipfs-kit cluster pin rm {pin}`"
     )]
     Silent { pin: Box<Cid>, member: PeerId },
     #[error(

@@ -19,7 +19,7 @@ pub(super) enum Refusal {
          IPFS_KIT_API_TOKEN or send `Authorization: Bearer TOKEN`"
     )]
     NoToken,
-    #[error("the token is wrong, revoked or expired; see `ipfs-kit auth list` on the node")]
+    #[error("the token is wrong, revoked or expired; see `ipfs-kit auth ls` on the node")]
     InvalidToken,
     #[error(
         "failed to verify the token: this node does not know it and cannot reach the leader; try \

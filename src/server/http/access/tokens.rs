@@ -45,7 +45,7 @@ pub enum TokenError {
     NoScope,
     #[error("a token named '{0}' already exists; choose another name, or revoke it first")]
     Exists(String),
-    #[error("there is no token '{0}'; run `ipfs-kit auth list` to see the names")]
+    #[error("there is no token '{0}'; run `ipfs-kit auth ls` to see the names")]
     Unknown(String),
     #[error("this node has reached the limit of {MAX_TOKENS} tokens; revoke some first")]
     TooMany,

@@ -73,7 +73,7 @@ fn reason_of(response: &Result<Settling, ClusterError>) -> Option<&'static str> 
         Ok(Settling::Copies { .. }) => {
             "pins lack copies; `ipfs-kit cluster status` shows causes such as a full disk. A lost \
              member's copies are replaced after `pins.repair_delay`, or immediately after \
-             `ipfs-kit cluster remove`"
+             `ipfs-kit cluster rm`"
         }
         Err(ClusterError::Outdated { .. }) => {
             "the leader runs an earlier release, which cannot confirm the copies; upgrade the \

@@ -162,7 +162,7 @@ pub(super) fn rows() -> Vec<Route> {
             "Show all observed sources",
             stats,
         )
-        .note("As `route stats`."),
+        .note("As `route stat`."),
         Route::get(
             "/api/vfs/list",
             Scope::Read,

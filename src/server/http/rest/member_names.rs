@@ -220,12 +220,13 @@ pub async fn names(State(node): State<Node>) -> Result<Json<NamesReply>, HttpErr
     }))
 }
 
-/// The peer ID of the member that is called `text`; any other text stays as it is.
+/// The peer ID of the member that `text` names or abbreviates; any other text stays as it is.
 pub async fn id_of(node: &Node, text: &str) -> Result<String, HttpError> {
     let Ok(online) = node.online() else {
         return Ok(text.into());
     };
-    if !Facts::is_name(text) || cids::peer_named(text).is_some() {
+    let is_name = Facts::is_name(text) && cids::peer_named(text).is_none();
+    if !is_name && !Facts::is_peer_prefix(text) {
         return Ok(text.into());
     }
 

@@ -108,7 +108,7 @@ pub struct LeaveReply {
 }
 
 const UNCONFIRMED: &str = "no master has confirmed the departure; if the cluster still exists, it \
-    lists this node as lost until `ipfs-kit cluster remove`. This node's copies are now its own \
+    lists this node as lost until `ipfs-kit cluster rm`. This node's copies are now its own \
     pins, named 'cluster'";
 
 const KEY_REMAINS: &str = "a former master may have kept the cluster's key, with which it can admit any node. \

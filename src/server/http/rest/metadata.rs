@@ -214,7 +214,7 @@ pub(super) fn rows() -> Vec<Route> {
             "Count the records",
             stats,
         )
-        .note("As `meta stats`."),
+        .note("As `meta stat`."),
         Route::post(
             "/api/v1/meta/sync",
             Scope::Write,

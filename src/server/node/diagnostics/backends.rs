@@ -200,7 +200,7 @@ async fn swarm(Online { net, routing, .. }: &Online) -> Checked {
         ),
         0 => Finding::Idle("no peer is connected"),
         _ if usable == 0 => Finding::Fails(
-            "all connected peers have failed recently; see `ipfs-kit route stats`".into(),
+            "all connected peers have failed recently; see `ipfs-kit route stat`".into(),
         ),
         all => Finding::Works(format!("{usable} of {all} connected peers are usable")),
     })
@@ -237,7 +237,7 @@ async fn probe(online: &Online, service: &Service) -> Result<String, DiagnosisEr
         Ok(_) if online.routing.usable(&service.endpoint.id()) => {
             return Ok(format!("the {kind} answers"));
         }
-        Ok(_) => "it answers, but is banned; see `ipfs-kit route stats`".to_owned(),
+        Ok(_) => "it answers, but is banned; see `ipfs-kit route stat`".to_owned(),
         Err(failure) => failure.to_string(),
     };
     Err(DiagnosisError {
