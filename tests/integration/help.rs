@@ -391,6 +391,7 @@ impl World {
         shell
             .env("PATH", path.unwrap())
             .env("HOME", &at)
+            .env("XDG_CACHE_HOME", at.join(".cache"))
             .env("IPFS_KIT_PATH", at.join("repo"))
             .current_dir(&at);
         shell
@@ -428,6 +429,8 @@ impl World {
 
         for before in self.before(&page.command, &filled) {
             let done = binary()
+                .env("XDG_CACHE_HOME", at.join(".cache"))
+                .current_dir(&at)
                 .arg("--repo")
                 .arg(at.join("repo"))
                 .args(&before)
@@ -477,6 +480,10 @@ impl World {
             ["pin", "update"] => vec![vec!["pin", "rm", second]],
             ["meta", "get" | "rm"] => vec![vec!["meta", "put", folder, "--tag", "draft"]],
             ["block", "rm"] => vec![vec!["pin", "rm", folder, file]],
+            ["dataset" | "model", "status"] => vec![
+                vec!["dataset", "push", "pets", "photos"],
+                vec!["model", "push", "classifier", "project"],
+            ],
             ["dataset" | "model", ..] => vec![
                 vec!["dataset", "push", "pets", folder],
                 vec![

@@ -194,7 +194,7 @@ fn the_storage_limit_holds_and_gc_frees_space() {
     let refused = limited(&["add", &file("second", 1_500_000)]);
     let text = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success(), "{text}");
-    for word in ["of 3.8 MiB used", "repo gc", "unpin", "storage.max"] {
+    for word in ["of 3.8 MiB used", "repo gc", "pin rm", "storage.max"] {
         assert!(text.contains(word), "{text}");
     }
 
