@@ -6,7 +6,7 @@ from ..harness import Failed, Node, require, until
 from .base import Action, Unacknowledged, Workload
 
 # A member refuses to delete while another member's fault hides which blocks the pins need.
-REFUSALS = ["nothing was removed, because the", "only the leader knows"]
+REFUSALS = ["nothing was removed, because", "only the leader knows"]
 
 
 class Garbage(Workload):
