@@ -3,9 +3,9 @@
 
     IPFS_BIN=/path/to/ipfs benches/report.py [--resume] [NAME…]
 
-Each comparison runs three times, each time on an idle machine, and the page gets the medians. With names of report.toml,
-those tables are printed and the page stays as it is. Each round's output stays in target/report; --resume continues
-an interrupted run of the same binary.
+Each comparison runs three times unless it is marked `once`, each time on an idle machine, and the page gets the medians.
+With names of report.toml, those tables are printed and the page stays as it is. Each round's output stays in target/report;
+--resume continues an interrupted run of the same binary.
 
 What the comparisons need is checked before the first one starts. The run stops at the first round that fails or lacks a
 figure, and --resume repeats that round.
@@ -218,7 +218,8 @@ def overview(runs: dict[str, Run], results: dict[str, list[Result]]) -> str:
 
 def section(run: Run, results: list[Result]) -> str:
     rows = [result.row(result.work) for result in results]
-    return "\n\n".join([f"## {run['title']}", table("work", rows), f"Method: `{run['command']}`. {run['method']}"])
+    rounds = ", run once" if run.get("once") else ""
+    return "\n\n".join([f"## {run['title']}", table("work", rows), f"Method: `{run['command']}`{rounds}. {run['method']}"])
 
 
 def chart(results: list[Result]) -> str:
@@ -264,7 +265,8 @@ def main() -> None:
     outputs: dict[str, list[str]] = {name: [] for name in runs}
     for number in range(1, ROUNDS + 1):
         for name, rounds in outputs.items():
-            rounds.append(run_round(runs[name], folder / f"{name}-{number}.md"))
+            if number == 1 or not runs[name].get("once"):
+                rounds.append(run_round(runs[name], folder / f"{name}-{number}.md"))
 
     results = {name: summarise(runs[name], rounds) for name, rounds in outputs.items()}
     machine = shell('. benches/lib.sh; echo "Measured on $(machine), beside Kubo $("$IPFS_BIN" version -n)."')

@@ -8,6 +8,9 @@
 MINUTES=${1:-15} CLIENTS=${2:-128} WORK=${3:-pubsub-stream} MEMBERS=${MEMBERS:-12} PORT=$((20000 + $$ % 9000))
 NATS_MINUTES=${NATS_MINUTES:-$MINUTES}
 
+# mean FILE: the mean of the rates in a file, which has a line for each minute.
+mean() { awk '{sum += $1} END {printf "%.0f", sum / NR}' "$1"; }
+
 start_cluster
 for ((member = 5; member < MEMBERS; member++)); do
   start_daemon "w$member" --dht-namespace bench-$$ --join "${SWARM_OF[m1]}" --token "$(token worker)" || exit 1
@@ -22,7 +25,9 @@ for ((minute = 1; minute <= MINUTES; minute++)); do
   repo=$(du -sm "${REPO_OF[m1]}" 2>/dev/null | cut -f1)
   term=$(kit m1 cluster status --format json | jq .term)
   echo "| $minute | ${figures/ / | } | $memory | $repo | $term |"
+  echo "$figures" >>"$SCRATCH/kit.rates"
 done
+echo "| mean | $(mean "$SCRATCH/kit.rates") | | | | |"
 
 [ "$NATS_MINUTES" -gt 0 ] || exit 0
 kill "${PID_OF[@]}"
@@ -34,4 +39,6 @@ for ((member = 4; member < MEMBERS; member++)); do nats prefetching "nats://127.
 for ((minute = 1; minute <= NATS_MINUTES; minute++)); do
   figures=$("$SCRATCH/nats" load "nats://127.0.0.1:$((PORT + 2))" "$CLIENTS" 60) || exit 1
   echo "| NATS, $minute | ${figures/ / | } | | | |"
+  echo "$figures" >>"$SCRATCH/nats.rates"
 done
+echo "| NATS, mean | $(mean "$SCRATCH/nats.rates") | | | | |"
