@@ -335,6 +335,29 @@ def one_pin_or_version_comes_back_into_a_running_cluster() -> None:
     assert has_version(stranger, "set@1", "files3") and has_version(stranger, "set@2", "files2")
 
 
+def versions_come_back_with_their_numbers_of_copies() -> None:
+    def targets(node: Node) -> dict[int, int]:
+        return {number: node.json(f"cluster pin status {version}")["target"] for version, number, _ in history(node, "set")[0]}
+
+    def found_with_copies(name: str) -> Node:
+        master = found(name)
+        eventually("versions can have their own copies", lambda: master.json("cluster status")["feature_level"] >= 7)
+        return master
+
+    master = found_with_copies("master")
+    for number, flags in enumerate(["", "--copies 3", "--copies 1"], 1):
+        master.ok(f"dataset push set {folder_of(f'files{number}', 2, 1000)} {flags}")
+    master.ok("cluster backup --with-content backups")
+    destroy(master)
+
+    master = found_with_copies("new")
+    master.ok("cluster restore --with-content backups")
+    assert targets(master) == {1: 2, 2: 3, 3: 1}
+
+    master.ok(f"dataset push set {folder_of('files4', 2, 1000)}")
+    assert targets(master)[4] == 1, "the name has forgotten its number"
+
+
 def damage_is_found_and_healed_by_the_next_backup() -> None:
     prefix = Path.cwd().name
     destination = f"s3://bucket/{prefix} --endpoint {S3.endpoint} --region garage"
@@ -443,6 +466,7 @@ CHECKS = [
     an_interrupted_backup_leaves_no_hold_and_no_lock,
     a_proxy_may_buffer_a_pack_and_pass_it_on_slowly,
     one_pin_or_version_comes_back_into_a_running_cluster,
+    versions_come_back_with_their_numbers_of_copies,
     damage_is_found_and_healed_by_the_next_backup,
     a_prune_that_is_killed_or_runs_beside_a_backup_harms_none,
     a_master_that_is_killed_while_it_saves_a_new_key_continues,

@@ -47,6 +47,18 @@ def test_push_here_and_pull_there(client, master, worker, tmp_path, monkeypatch)
         models.push("diverged", folder, metrics={"loss": float("nan")})
 
 
+def test_a_name_remembers_its_copies(client, master, tmp_path):
+    def target(version):
+        return json.loads(master.cli("cluster", "pin", "status", version["id"], "--format", "json"))["target"]
+
+    (tmp_path / "rows").write_text("1")
+    first = client.datasets.push("one-copy", tmp_path, copies=1)
+    (tmp_path / "rows").write_text("2")
+    second = client.datasets.push("one-copy", tmp_path)
+    other = client.datasets.push("default-copies", tmp_path)
+    assert [target(version) for version in (first, second, other)] == [1, 1, 2]
+
+
 def test_diff_and_rm(client, tmp_path):
     (tmp_path / "0.0").write_text("chunk")
     (tmp_path / ".notes").write_text("{}")
