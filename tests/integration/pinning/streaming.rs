@@ -148,6 +148,19 @@ fn the_next_version_of_a_small_folder_comes_from_its_holders() {
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
+fn a_large_push_needs_room_only_for_the_copies_that_its_name_remembers() {
+    let site = Site::new(30, 5 * MIB);
+    let error = site.upload("dataset push pets files").unwrap_err();
+    assert!(error.contains("too large for this cluster"), "{error}");
+
+    fs::write(site.folder.path().join("note"), "small").unwrap();
+    site.upload("dataset push pets note --copies 1").unwrap();
+    let (cid, _) = site.upload("dataset push pets files").unwrap();
+    site.assert_kept(&cid, "-r files");
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn one_large_file_continues_after_an_interruption() {
     let site = Site::new(1, 60 * MIB);
     let mut upload = site

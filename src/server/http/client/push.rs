@@ -116,11 +116,20 @@ impl Client {
             return Ok(draft.chunker.clone());
         }
 
-        // A token that may only write is refused here, and a name may be new or ambiguous.
-        let query = [("kind", kind.name()), ("arg", draft.name.as_str())];
-        let latest = self.get_json::<Version>("/api/v1/registry/version", &query);
-        match latest.await {
-            Ok(latest) => Ok(latest.chunker),
+        let latest = self.latest_version(kind, &draft.name).await?;
+        Ok(latest.and_then(|latest| latest.chunker))
+    }
+
+    /// The version that shows what a name remembers. `None` if the name is new or ambiguous, or if
+    /// the token may only write.
+    async fn latest_version(
+        &self,
+        kind: Collection,
+        name: &str,
+    ) -> Result<Option<Version>, ClientError> {
+        let query = [("kind", kind.name()), ("arg", name)];
+        match self.get_json("/api/v1/registry/version", &query).await {
+            Ok(latest) => Ok(Some(latest)),
             Err(ClientError::Refused { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -168,12 +177,17 @@ impl Client {
             left_out_count = survey.hidden.len() + survey.ignored.len();
             options.walk = survey.walk.clone();
         }
-        options.chunker = self.chunker_of(kind, draft).await?;
+
+        // Content that is too large for the node goes to the cluster before the commit, so the
+        // upload needs the version's number of copies already.
+        let latest = self.latest_version(kind, &draft.name).await?;
+        let copies = draft.copies.or_else(|| latest.as_ref()?.copies);
+        options.chunker = draft.chunker.clone().or_else(|| latest?.chunker);
 
         let request = UploadRequest {
             version_of: Some(format!("{kind}:{}", draft.name)),
             cluster: true,
-            copies: draft.copies,
+            copies,
             ..UploadRequest::default()
         };
         let incremental = Incremental {
