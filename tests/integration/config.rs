@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::common::{Daemon, Start, binary};
-use ipfs_kit::{Config, config::keys::KEYS};
+use ipfs_kit::{Config, base::PeerId, config::keys::KEYS};
 use serde_json::Value;
 
 /// The table of `docs/reference/configuration.md`, generated from the code.
@@ -344,6 +344,34 @@ fn settings_are_set_shown_and_checked() {
             .fails(&[], &["--config", "nowhere.yaml", "id"])
             .contains("nowhere.yaml")
     );
+}
+
+#[test]
+fn lists_that_cannot_work_as_written_are_refused() {
+    let sandbox = Sandbox::new();
+    for (key, value, reason) in [
+        ("api.allowed_types", "text/csv", "count as text/plain"),
+        ("api.allowed_types", "png", "not TYPE/SUBTYPE"),
+        ("discovery.bootstrap", "none,auto", "with other items"),
+    ] {
+        let error = sandbox.fails(&[], &["config", "set", key, value]);
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn setting_bootstrap_peers_says_when_a_saved_list_takes_their_place() {
+    let sandbox = Sandbox::new();
+    let is_noted = || {
+        let out = sandbox.run(&[], &["config", "set", "discovery.bootstrap", "none"]);
+        assert!(out.status.success(), "{out:?}");
+        String::from_utf8_lossy(&out.stderr).contains("takes the place of this setting")
+    };
+    assert!(!is_noted());
+
+    let peer = format!("/ip4/127.0.0.1/tcp/1/p2p/{}", PeerId::random());
+    sandbox.ok(&["bootstrap", "add", &peer]);
+    assert!(is_noted());
 }
 
 #[test]

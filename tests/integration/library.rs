@@ -9,7 +9,10 @@ use std::{fmt::Debug, fs, path::Path, sync::Arc, time::Duration};
 
 use ipfs_kit::{
     Cid, Client, Node,
-    api::{Gateway, GatewayOptions, JobState, Jobs, Names, PublishOptions, PushOptions, Registry},
+    api::{
+        Gateway, GatewayOptions, JobState, Jobs, Names, PublishOptions, PushOptions, Registry,
+        Version,
+    },
     base::{HasKind, Kind},
     cluster::BoxFuture,
     http::{self, ClientError},
@@ -191,6 +194,35 @@ async fn a_client_has_names_a_gateway_and_datasets() {
     check_names(client.names(), page).await;
     check_gateway(client.gateway(), page).await;
     check_registry(client.datasets(), client.models(), client).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_name_remembers_the_copies_of_a_push() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = start_daemon(&folder.path().join("repo"));
+    daemon.ok(&["cluster", "init"]);
+    daemon.status_when("the cluster has all features", |status| {
+        status["feature_level"].as_u64() >= Some(7)
+    });
+
+    let datasets = Client::connect(&daemon.api).unwrap().datasets();
+    let file = folder.path().join("note");
+    let options = || PushOptions::default().cache_folder(folder.path().join("cache"));
+    let push = async |text: &str, options: PushOptions| {
+        fs::write(&file, text).unwrap();
+        datasets.push("notes", &file, options).await
+    };
+    let target_of = |pushed: Result<Version, ClientError>| {
+        let id = pushed.unwrap().id;
+        daemon.json_line(&format!("cluster pin status {id}"))["target"].take()
+    };
+
+    assert_eq!(target_of(push("1", options()).await), 2);
+    assert_eq!(target_of(push("2", options().copies(1)).await), 1);
+    assert_eq!(target_of(push("3", options()).await), 1);
+
+    assert_fails(push("4", options().copies(0)).await, Kind::Invalid);
+    assert_eq!(datasets.versions("notes").await.unwrap().len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -117,6 +117,12 @@ fn a_public_node_follows_its_autoconf_document() {
         );
         assert_eq!(node.text(&["bootstrap", "list"]), list);
 
+        // Removing the document's peer leaves a list that no longer follows the document.
+        node.ok(&["bootstrap", "rm", &second.peer]);
+        assert_eq!(node.text(&["bootstrap", "list"]).trim(), own.address());
+        let log = node.stop_for_log();
+        assert!(log.contains("no longer follow the public"), "{log}");
+
         // Without a document, `doctor` names the built-in hosts, which are out of reach here.
         let env = [env[0], ("IPFS_KIT_NETWORK_AUTOCONF", "none")];
         let plain = start(folder.path(), "plain", &env);
