@@ -99,8 +99,8 @@ pub(super) const KEYS: &[Key] = &[
         "api.scanner",
         "IPFS_KIT_API_SCANNER",
         Shape::Text("a program and its arguments, such as `clamdscan -`"),
-        "gets each file from a token without `admin` on standard input, and admits it by exit \
-         status 0; restricts the API as `api.allowed_types` does",
+        "gets each file from a token without `admin` on standard input, and admits it by reading \
+         all of it and exiting with status 0; restricts the API as `api.allowed_types` does",
     )
     .unset("no scanner"),
 ];
