@@ -19,6 +19,7 @@ use std::{
 use crate::batches;
 use crate::common::{
     Daemon, JSON, Start, binary, eventually, http, loudly, program, text_at, until, with_role,
+    write_file,
 };
 use ipfs_kit::{
     cluster::state::{FEATURE_LEVEL, KvTables, StateReader},
@@ -212,11 +213,25 @@ fn has_current_level(status: &Value) -> bool {
     status["feature_level"] == FEATURE_LEVEL
 }
 
-/// The feature level and the state hash of a stopped master.
-fn state_of(repo: &Path) -> (u32, [u8; 32]) {
+/// What a stopped master has stored.
+struct StoredState {
+    /// Raft's record of the last applied entry.
+    applied: Vec<u8>,
+    level: u32,
+    hash: [u8; 32],
+}
+
+fn state_of(repo: &Path) -> StoredState {
     let repo = Repo::open(repo, StoreOptions::default()).unwrap();
-    let state = StateReader::new(KvTables(repo.open_kv("cluster").unwrap()));
-    let found = (state.level().unwrap(), state.state_hash().unwrap());
+    let tables = repo.open_kv("cluster").unwrap();
+    let applied = tables.get("raft", b"applied").unwrap().unwrap();
+    let state = StateReader::new(KvTables(tables));
+    let found = StoredState {
+        applied,
+        level: state.level().unwrap(),
+        hash: state.state_hash().unwrap(),
+    };
+
     drop(state);
     tokio::runtime::Runtime::new()
         .unwrap()
@@ -551,6 +566,41 @@ fn stop(daemon: &mut Daemon) {
     assert!(daemon.child.wait().unwrap().success());
 }
 
+/// The states of an old and of the current master after the same log entry. Masters that stop in
+/// turn may have applied different entries, so they restart until two have applied the same.
+fn states_at_one_entry(mixed: &Mixed, masters: &mut [Master]) -> (StoredState, StoredState) {
+    for _ in 0..20 {
+        for master in masters.iter_mut() {
+            stop(&mut master.daemon);
+        }
+
+        let mut old_states = Vec::new();
+        let mut new_state = None;
+        for master in masters.iter() {
+            let state = state_of(&mixed.dir.path().join(master.name));
+            if master.is_old {
+                old_states.push(state);
+            } else {
+                new_state = Some(state);
+            }
+        }
+
+        for master in masters.iter_mut() {
+            master.daemon = mixed.start(master.name, master.is_old, None);
+        }
+
+        let new_state = new_state.unwrap();
+        old_states.retain(|state| state.applied == new_state.applied);
+        if let Some(old_state) = old_states.pop() {
+            return (old_state, new_state);
+        }
+
+        println!("the masters stopped at different entries");
+        lead_by(mixed, masters, true);
+    }
+    panic!("the builds never stopped at the same entry");
+}
+
 #[test]
 fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     let Some(mixed) = Mixed::new() else { return };
@@ -592,25 +642,22 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         old_level
     );
 
-    // Masters of both builds store an identical state.
-    for master in &mut masters {
-        stop(&mut master.daemon);
+    // Old masters would not keep a version's own number of copies.
+    if old_level < 7 {
+        let note = write_file(&mixed.dir.path().join("note"), "text");
+        let error = new_worker.fails(&["dataset", "push", "notes", &note, "--copies", "3"]);
+        assert!(error.contains("upgrade"), "{error}");
+        new_worker.fails(&["dataset", "log", "notes"]);
     }
-    let states: Vec<_> = masters
-        .iter()
-        .map(|master| state_of(&mixed.dir.path().join(master.name)))
-        .collect();
-    assert_eq!(u64::from(states[0].0), old_level);
-    // The last two may commit more after the first has stopped.
-    assert!(
-        states[1] == states[0] || states[1] == states[2],
-        "{states:?}"
+
+    let (old_state, new_state) = states_at_one_entry(&mixed, &mut masters);
+    assert_eq!(u64::from(old_state.level), old_level);
+    assert_eq!(
+        new_state.hash, old_state.hash,
+        "the builds store different states"
     );
 
     // A rolling upgrade; the feature level rises after the last master.
-    for master in &mut masters {
-        master.daemon = mixed.start(master.name, master.is_old, None);
-    }
     for at in [0, 2] {
         masters[at].daemon.status_when("all vote", |s| {
             s["leader"].is_string()
