@@ -215,9 +215,10 @@ fn a_repo_export_round_trips() {
     daemon.ok(&["files", "stat", "/mine"]);
 }
 
-/// The time until the next kill. It grows by half, so that a slow machine needs few more attempts.
+/// The time until the next kill. The first comes before even a fast machine can finish. It grows by
+/// half, so that a slow machine needs few more attempts.
 fn kill_delay(kills: i32) -> Duration {
-    Duration::from_millis(60).mul_f64(1.5_f64.powi(kills))
+    Duration::from_millis(2).mul_f64(1.5_f64.powi(kills))
 }
 
 /// Runs a command and kills it after `after`; returns whether it had succeeded by then.
