@@ -38,6 +38,8 @@ WORKER_BYTES = 256 * MIB
 SMALL_BYTES = 128 * MIB
 # The largest part on such workers.
 PART_BYTES = 16 * MIB
+# A store of these sizes has this many segments. While one is compacted, it exists beside its copy.
+SEGMENTS = 16
 COMMAND_SECONDS = 900
 
 KUBO = os.path.abspath(os.environ.get("IPFS_BIN", "ipfs"))
@@ -101,8 +103,6 @@ class Run:
     def found(self) -> str:
         cluster = self.cluster
         cluster.found_alone(SMALL_BYTES, is_private=False)
-        # The copies of the wiped worker have to lack for long enough to be seen.
-        cluster.manage("config", key="pins.repair_delay", value="3600")
 
         self.small = cluster.join("master", SMALL_BYTES, "--gateway", GATEWAY)
         # With two masters the health is never ok.
@@ -136,6 +136,10 @@ class Run:
 
     def wipe_worker(self) -> str:
         until("no spare copies", self.has_no_spare_copies)
+
+        # Below the minimum of copies the repair begins at once, and could end before the status is read.
+        self.cluster.manage("config", key="pins.copy_rate", value="1KiB")
+
         victim = max(self.cluster.workers, key=lambda node: self.peaks[node])
         self.cluster.workers.remove(victim)
         victim.retire()
@@ -159,6 +163,7 @@ class Run:
         [victim] = [node for node in self.cluster.nodes if node.is_retired]
         self.cluster.workers.append(self.cluster.join("worker", WORKER_BYTES))
         self.cluster.manage("remove", member=victim.peer)
+        self.cluster.manage("config", key="pins.copy_rate", value="100MiB")
 
         until("the repair", lambda: expect(self.status()["complete"] >= COPIES, "copies lack"), COMMAND_SECONDS)
         self.require_copies()
@@ -351,7 +356,8 @@ class Run:
             self.checks.daemons_run()
             require(watcher.is_alive(), "the thread that measures the disks has failed")
             for node, peak in list(self.peaks.items()):
-                require(peak <= node.disk_bytes, f"{node} has stored {peak} bytes, over its limit of {node.disk_bytes}")
+                allowed = node.disk_bytes + node.disk_bytes // SEGMENTS
+                require(peak <= allowed, f"{node} has stored {peak} bytes, more than a segment over its limit of {node.disk_bytes}")
 
         self.checks.logs_are_clean()
         print("most MiB on each disk:", {node: peak // MIB for node, peak in self.peaks.items()})
