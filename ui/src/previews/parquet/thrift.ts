@@ -1,4 +1,4 @@
-/** Checks a struct of Thrift's compact protocol before hyparquet parses it, which allocates whatever a list claims. */
+/** Checks a struct of Thrift's compact protocol before hyparquet parses it, which limits neither size nor depth. */
 import { readVarInt } from 'hyparquet/src/thrift.js'
 
 const TYPES = { true: 1, false: 2, byte: 3, i16: 4, i32: 5, i64: 6, double: 7, binary: 8, list: 9, struct: 12 }

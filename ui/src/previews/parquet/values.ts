@@ -164,7 +164,8 @@ export function typeOf(node: SchemaTree): string {
   const { element, children } = node
   const [repeated] = children
   // In older files the repeated field is itself the item, and is named as a list below.
-  const item = repeated?.children[0]
+  const hasOlderName = ['array', `${element.name}_tuple`].includes(repeated?.element.name ?? '')
+  const item = repeated && hasOlderName && !isListLike(repeated) ? undefined : repeated?.children[0]
   if (repeated && isListLike(node)) return item ? `list<${typeOf(item)}>` : typeOf(repeated)
   if (repeated && isMapLike(node)) return `map<${repeated.children.map(typeOf).join(', ')}>`
 
