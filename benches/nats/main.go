@@ -15,7 +15,6 @@ import (
 	"net/url"
 	"os"
 	"slices"
-	"sort"
 	"strconv"
 	"time"
 
@@ -192,7 +191,7 @@ func measure(address string, count int) {
 		what  string
 		times []time.Duration
 	}{{"accepted", accepted}, {"outcome", ended}} {
-		sort.Slice(row.times, func(i, j int) bool { return row.times[i] < row.times[j] })
+		slices.Sort(row.times)
 		at := func(part float64) float64 {
 			return float64(row.times[int(float64(len(row.times)-1)*part+0.5)].Microseconds()) / 1000
 		}

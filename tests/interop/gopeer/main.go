@@ -20,7 +20,7 @@ import (
 	"io"
 	"os"
 	"path"
-	"sort"
+	"slices"
 	"time"
 
 	"github.com/ipfs/boxo/bitswap"
@@ -129,7 +129,7 @@ func serve(ctx context.Context, bytes int64, count int) {
 	root := n.addFile(ctx, io.TeeReader(io.LimitReader(&noise{state: 7}, bytes), digest))
 	dir := must(uio.NewDirectory(n.dag))
 	listing := sha256.New()
-	for i := 0; i < count; i++ {
+	for i := range count {
 		name := fmt.Sprintf("file-%04d.txt", i)
 		text := fmt.Sprintf("this is file %d of the Go peer\n", i)
 		child := n.addFile(ctx, stringReader(text))
@@ -205,7 +205,7 @@ func get(ctx context.Context, addr string, c cid.Cid) {
 		}
 	}
 	walk("", found)
-	sort.Strings(lines)
+	slices.Sort(lines)
 	listing := sha256.New()
 	for _, line := range lines {
 		fmt.Fprintln(listing, line)

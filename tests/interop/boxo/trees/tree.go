@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -175,8 +176,8 @@ func makeTree(r *rand.Rand, root string, plain bool) *tree {
 		}
 		return err
 	}))
-	for i := len(dirs) - 1; i >= 0; i-- {
-		t.age(r, dirs[i], 0o700|uint32(r.IntN(0o10000)))
+	for _, dir := range slices.Backward(dirs) {
+		t.age(r, dir, 0o700|uint32(r.IntN(0o10000)))
 	}
 	return t
 }
