@@ -7,7 +7,7 @@
 . "$(dirname "$0")/peers.sh"
 PEER_KIND=${1:?helia or go}
 case $PEER_KIND in
-helia) peer() { "$NODE" "$ROOT/tests/interop/helia/peer.mjs" "$@"; } ;;
+helia) peer() { node "$ROOT/tests/interop/helia/peer.mjs" "$@"; } ;;
 go) peer() { "$GOPEER" "$@"; } ;;
 *) echo "unknown peer $PEER_KIND: say helia or go"; exit 1 ;;
 esac
