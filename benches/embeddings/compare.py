@@ -18,6 +18,7 @@ import numpy as np
 import prepare
 from check import TOLERANCE
 from cluster import Node
+from daemons import THIS_PYTHON
 
 HERE = Path(__file__).resolve().parent
 PROGRAM = HERE.parents[1] / "examples/embeddings/embed.py"
@@ -43,6 +44,8 @@ def write_inputs(scratch: Path, count: int) -> None:
 def running_cluster(scratch: Path) -> Iterator[Node]:
     """The master, which runs no programs; each worker runs one at a time."""
     os.environ["IPFS_KIT_DISCOVERY_MDNS"] = "false"
+    # The job gets the same Python as the pool and Ray.
+    os.environ.update(THIS_PYTHON, PATH=f"{sys.base_prefix}/bin:{os.environ['PATH']}")
     settings = scratch / "worker.yaml"
     settings.write_text("tasks: {parallel: 1, program_authors: [any]}\n")
 

@@ -17,5 +17,6 @@ def embed(file: Path) -> None:
 
 
 if __name__ == "__main__":
-    with multiprocessing.Pool(WORKERS) as pool:
+    # Forking is the fastest start, because the libraries are imported only once.
+    with multiprocessing.get_context("fork").Pool(WORKERS) as pool:
         pool.map(embed, TEXTS.iterdir(), chunksize=8)

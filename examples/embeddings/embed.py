@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # /// script
 # requires-python = ">=3.11"
-# dependencies = ["numpy==2.4.6", "onnxruntime==1.32.0", "tokenizers==1.0.1"]
+# dependencies = ["numpy>=2.4.6,<3", "onnxruntime==1.32.0", "tokenizers==1.0.1"]
 # ///
 """A task of the job: loads input/model once, and writes the vector of each other file input/NAME to output/NAME.npy."""
 

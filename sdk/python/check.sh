@@ -1,6 +1,6 @@
 #!/bin/bash
 # Lints and type-checks the Python SDK, builds its wheel, and tests that against daemons:  check.sh [--full] [PYTEST ARGUMENT…]
-# --full adds the glob patterns of fsspec's suite, and PyTorch, TensorFlow and a model of Hugging Face; it needs micromamba.
+# --full adds the glob patterns of fsspec's suite, and PyTorch, TensorFlow and a model of Hugging Face, which take 7 GiB of disk.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-$HERE/../../target}")
@@ -29,16 +29,13 @@ MYPYPATH=../../tests/rigs "$VENV/bin/mypy" --cache-dir "$VENV/mypy-cache" src ..
 timeout 600 "$VENV/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" --ignore tests/frameworks "$@"
 
 if [ -n "$full" ]; then
-    export PIP_ROOT_USER_ACTION=ignore HF_HOME=$FRAMEWORKS/huggingface HF_HUB_DISABLE_TELEMETRY=1
+    export HF_HOME=$FRAMEWORKS/huggingface HF_HUB_DISABLE_TELEMETRY=1
     if ! cmp -s requirements-frameworks.txt "$FRAMEWORKS/requirements-frameworks.txt"; then
-        rm -rf "$FRAMEWORKS"
-        micromamba create --yes --no-pyc -p "$FRAMEWORKS" -c conda-forge python=3.13 pip pytorch-cpu=2.14.1 | tail -3
+        python3 -m venv --clear "$FRAMEWORKS"
         "$FRAMEWORKS/bin/pip" install --quiet --no-compile -r requirements-frameworks.txt
         cp requirements-frameworks.txt "$FRAMEWORKS/"
     fi
     "$FRAMEWORKS/bin/pip" install --quiet --no-index --no-deps --force-reinstall "$SCRATCH"/*.whl
-    # TensorFlow would load the system's C++ library, which is too old for the packages of conda-forge.
-    export LD_LIBRARY_PATH=$FRAMEWORKS/lib
     # A process each: PyTorch forks its workers, which TensorFlow's threads do not survive.
     for file in tests/frameworks/test_*.py; do
         timeout 600 "$FRAMEWORKS/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" "$file"

@@ -35,7 +35,7 @@ released_python_works() (
   cd "$OLD/sdk/python" &&
     "$PYTHON" -m flit_core.wheel --outdir dist &&
     "$PYTHON" -m zipfile --extract dist/*.whl "$PYTHONPATH" &&
-    timeout 600 "$PYTHON" -m pytest -q --tb=short --basetemp "$SCRATCH/t" "${tests[@]}"
+    timeout 600 "$ROOT/tests/rigs/as_system_python.sh" "$PYTHON" -m pytest -q --tb=short --basetemp "$SCRATCH/t" "${tests[@]}"
 )
 
 # The tests import the package by its own name, which leads to the release's `dist`.

@@ -11,6 +11,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
@@ -32,6 +33,8 @@ DEFAULT_VARIABLES = {
     "IPFS_KIT_GATEWAY_ADDRESS": "off",
     "IPFS_KIT_RETRIEVAL_ROUTERS": "none",
 }
+# With these variables, sent programs run on this Python. The sandbox would hide one outside the system's folders.
+THIS_PYTHON = {"PATH": f"{sys.base_prefix}/bin:/usr/local/bin:/usr/bin:/bin", "IPFS_KIT_TASKS_PROGRAM_READ": sys.base_prefix}
 
 
 class StartError(Exception):

@@ -80,7 +80,7 @@ class Internet:
         self.has_ended = threading.Event()
         self.thread = threading.Thread(target=self.carry, daemon=True)
 
-    def __enter__(self) -> "Internet":
+    def __enter__(self) -> Internet:
         self.thread.start()
         return self
 

@@ -13,7 +13,7 @@ from garage import MIB, SCOPES, Bucket, request
 class Exchange(BaseHTTPRequestHandler):
     """One request, and the ways to answer it."""
 
-    server: "Mock"
+    server: Mock
 
     def serve(self) -> None:
         self.unread = int(self.headers.get("content-length", 0))

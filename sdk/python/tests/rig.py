@@ -17,6 +17,9 @@ EXAMPLES = ROOT / "examples"
 sys.path.append(str(ROOT / "tests/rigs"))
 import daemons  # noqa: E402
 
+# A function runs only on the minor version of Python that sent it.
+THIS_PYTHON = daemons.THIS_PYTHON
+
 
 def eventually(holds):
     deadline = time.monotonic() + 60
@@ -25,8 +28,8 @@ def eventually(holds):
         time.sleep(0.1)
 
 
-def python(code, *args):
-    done = subprocess.run([sys.executable, "-c", code, *map(str, args)], capture_output=True, text=True, timeout=120)
+def python(code, *args, launcher=()):
+    done = subprocess.run([*launcher, sys.executable, "-c", code, *map(str, args)], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0 and not done.stderr, done.stderr
     return done.stdout.strip()
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rig import Daemon, eventually
+from rig import THIS_PYTHON, Daemon, eventually
 
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, _session, errors
 
@@ -28,7 +28,7 @@ print(int(sys.stdin.read()))
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", "PATH": "/usr/local/bin:/usr/bin:/bin"}
+    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", **THIS_PYTHON}
     with Daemon(tmp_path_factory.mktemp("failed") / "a repo", **settings) as daemon:
         daemon.cli("cluster", "init")
         eventually(lambda: daemon.kit("cluster", "status")["feature_level"] >= 6)

@@ -13,18 +13,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rig import ROOT, Daemon, eventually, python
+from rig import ROOT, THIS_PYTHON, Daemon, eventually, python
 
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
 from ipfs_kit_sdk.compat import IPFSKit
 
-SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
 TEXTS = {"a.txt": "one", "deep/ü b.txt": "two", "deep/.zarray": "three"}
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", "IPFS_KIT_API_AUTH": "required", "PATH": SYSTEM_PATH}
+    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", "IPFS_KIT_API_AUTH": "required", **THIS_PYTHON}
     with Daemon(tmp_path_factory.mktemp("map"), **settings) as daemon:
         daemon.cli("cluster", "init")
         eventually(lambda: json.loads(daemon.cli("cluster", "status", "--format", "json"))["feature_level"] >= 6)
@@ -38,7 +37,7 @@ def kit(node: Daemon) -> IPFSKit:
 
 @pytest.fixture(scope="module")
 def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    with Daemon(tmp_path_factory.mktemp("lone"), PATH=SYSTEM_PATH) as daemon:
+    with Daemon(tmp_path_factory.mktemp("lone"), **THIS_PYTHON) as daemon:
         yield daemon
 
 
@@ -151,7 +150,7 @@ def test_a_process_that_ends_early_fails_its_task(lone: Daemon, texts: Path) -> 
             IPFSClient(repo=lone.repo).map(lambda path, end=end: "ok" if path.name == "a.txt" else end(), texts, chunk=3)
 
 
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_a_pool_runs_the_functions_of_the_script(lone: Daemon, texts: Path, method: str) -> None:
     code = """
 import dataclasses, multiprocessing, sys, ipfs_kit_sdk
@@ -229,13 +228,21 @@ def test_async_map_on_this_node_alone(node: Daemon, kit: IPFSKit, texts: Path) -
     assert results(kit, asyncio.run(run())) == {"a.txt": "3"}
 
 
-def test_map_needs_no_setting_on_a_daemon_that_it_starts(texts: Path, tmp_path: Path) -> None:
-    code = """
+MAP_ON_A_NEW_REPO = """
 import sys, ipfs_kit_sdk
 client = ipfs_kit_sdk.IPFSClient(repo=sys.argv[1])
 job = client.map(lambda path: path.read_text().upper(), sys.argv[2], glob="a.txt", progress=False)
 print(dict(client.read_folder(job["cid"])))"""
-    assert python(code, tmp_path / "new", texts) == "{'a.txt': b'ONE'}"
+
+
+def test_map_needs_no_setting_on_a_daemon_that_it_starts(texts: Path, tmp_path: Path) -> None:
+    launcher = [ROOT / "tests/rigs/as_system_python.sh"]
+    assert python(MAP_ON_A_NEW_REPO, tmp_path / "new", texts, launcher=launcher) == "{'a.txt': b'ONE'}"
+
+
+def test_two_variables_give_that_daemon_another_python(texts: Path, tmp_path: Path) -> None:
+    launcher = ["env", *(f"{name}={value}" for name, value in THIS_PYTHON.items())]
+    assert python(MAP_ON_A_NEW_REPO, tmp_path / "new", texts, launcher=launcher) == "{'a.txt': b'ONE'}"
 
 
 def test_a_client_with_an_address_or_token_is_not_the_owner(lone: Daemon, texts: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,6 +26,9 @@ import abc, collections, dataclasses, enum, pathlib, sys, typing
 import helpers
 from ipfs_kit_sdk._functions import Function
 
+if typing.TYPE_CHECKING:
+    import absent
+
 T = typing.TypeVar("T")
 WORDS = {"the", "a", "of", "and", "in"}
 ALIAS = WORDS
@@ -60,6 +63,14 @@ class Config:
     tags: frozenset = frozenset({"p", "q", "r", "s"})
     clean: typing.Callable = dataclasses.field(default=lambda text: text.strip(), compare=False)
 
+@dataclasses.dataclass
+class Box[Item]:
+    item: Item
+    model: absent.Model | None = None
+
+def depth(box: Box, model: absent.Model = None, *, step=1) -> int:
+    return step + depth(box.item) if isinstance(box, Box) else 0
+
 class Node:
     def __init__(self, name, graph):
         self.name, self.graph = name, graph
@@ -85,6 +96,8 @@ def check(path):
     assert dataclasses.replace(Config(), size=4).size == 4 and Config().clean(" a ") == "a"
     assert [one.value for one in TWINS] == [1, 2]
     assert Shape.__abstractmethods__ == {"area", "width"} and Row.__required_keys__ == {"text", "label"}
+    assert typing.get_type_hints(Point) == {"x": int, "y": int} and typing.get_type_hints(Row) == {"text": str, "label": int}
+    assert depth(Box(Box(1))) == 2 and depth.__annotations__["model"] == "absent.Model"
     assert helpers.is_unit("mile") and helpers.Unit().name == "a long name"
     return path.name in {"a.txt", "b.txt", "c.txt", "d.txt"}
 

@@ -11,6 +11,7 @@ import sys
 import tomllib
 import types
 import typing
+from collections.abc import AsyncGenerator, Generator
 from functools import cached_property
 from pathlib import Path
 
@@ -18,6 +19,8 @@ import pyarrow
 
 PACKAGE = "ipfs_kit_sdk"
 PROTOCOLS = {"__init__", "__call__", "__len__", "__iter__", "__aiter__", "__enter__", "__exit__", "__aenter__", "__aexit__"}
+# The type arguments that may be left out are None.
+TYPE_ARGUMENTS = {Generator: 3, AsyncGenerator: 2}
 
 interface = {}
 # For annotations whose imports only a type checker runs.
@@ -41,6 +44,7 @@ def alternatives(hint):
     if origin in (typing.Union, types.UnionType, typing.Literal):
         return sorted(name for argument in arguments for name in alternatives(argument))
     if arguments:
+        arguments = [*arguments, *[None] * (TYPE_ARGUMENTS.get(origin, 0) - len(arguments))]
         inner = ", ".join(" | ".join(alternatives(argument)) for argument in arguments)
         return [f"{getattr(origin, '__name__', '')}[{inner}]"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from functools import cached_property, wraps
-from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Self, cast
 
 from ._client import AsyncIPFSClient, Base
 from ._io import BlockingIO, finish
@@ -15,11 +15,8 @@ if TYPE_CHECKING:
     from .fs import IPFSFileSystem
     from .loader import IPFSDataLoader
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _call(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+def _call[**P, T](method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
     @wraps(method)
     def call(self: IPFSClient | Registry, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return finish(method(self._calls, *args, **kwargs))
@@ -27,11 +24,11 @@ def _call(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Call
     return call
 
 
-def _iterate(
-    method: Callable[Concatenate[AsyncIPFSClient, P], AsyncGenerator[T, None]],
-) -> Callable[Concatenate[IPFSClient, P], Generator[T, None, None]]:
+def _iterate[**P, T](
+    method: Callable[Concatenate[AsyncIPFSClient, P], AsyncGenerator[T]],
+) -> Callable[Concatenate[IPFSClient, P], Generator[T]]:
     @wraps(method)
-    def iterate(self: IPFSClient, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+    def iterate(self: IPFSClient, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T]:
         items = method(self._calls, *args, **kwargs)
         try:
             while True:

@@ -147,12 +147,12 @@ class AsyncIPFSClient(Base, MapCalls):
 
     read = get
 
-    def stream(self, path: str, *, offset: int = 0, length: int | None = None) -> AsyncGenerator[bytes, None]:
+    def stream(self, path: str, *, offset: int = 0, length: int | None = None) -> AsyncGenerator[bytes]:
         """As `get`, piece by piece. A broken transfer resumes where it stopped."""
         return _content.stream(self._session, path, offset, length)
 
     @asynccontextmanager
-    async def open(self, path: str) -> AsyncGenerator[_content.AsyncFile, None]:
+    async def open(self, path: str) -> AsyncGenerator[_content.AsyncFile]:
         """A seekable file for reading."""
         stat = await self._stat_file(path)
         yield _content.AsyncFile(self._session, stat["cid"], stat["size"])
@@ -170,7 +170,7 @@ class AsyncIPFSClient(Base, MapCalls):
             return await _content.entries(self._session, stat["cid"])
         return [{"name": path.rpartition("/")[2], "cid": stat["cid"], "size": stat["size"] or 0, "type": stat["type"]}]
 
-    async def read_folder(self, path: str) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def read_folder(self, path: str) -> AsyncGenerator[tuple[str, bytes]]:
         """The path and the bytes of each file below a folder, sorted by path."""
         root = (await _content.stat(self._session, path))["cid"]
         files = await _samples.listing(self._session, root)
@@ -252,7 +252,7 @@ class AsyncIPFSClient(Base, MapCalls):
         given = {key: value for key, value in body.items() if value is not None}
         return await self._session.call(Request("POST /api/v2/cluster/pins", body=given, repeatable=True))
 
-    def cluster_pins(self, *, name: str | None = None, labels: Mapping[str, str] | None = None) -> AsyncGenerator[Json, None]:
+    def cluster_pins(self, *, name: str | None = None, labels: Mapping[str, str] | None = None) -> AsyncGenerator[Json]:
         """The cluster's pins that have the name, or begin as `PREFIX*`, and all the labels."""
         query = {"details": True, "name": name, "label": [f"{key}={value}" for key, value in (labels or {}).items()]}
         return self._session.pages(Request("GET /api/v2/cluster/pins", query), "pins")
@@ -334,7 +334,7 @@ class AsyncIPFSClient(Base, MapCalls):
         """Ends a task and its processes."""
         return await self._session.call(Request("POST /api/v2/tasks/cancel", body={"id": id}))
 
-    async def tasks(self, state: str | None = None) -> AsyncGenerator[Json, None]:
+    async def tasks(self, state: str | None = None) -> AsyncGenerator[Json]:
         """The tasks in a state, or "all"; by default those that have not ended."""
         # The pages go through the states in turn, so a task that advances meanwhile comes again.
         unfinished: set[str] = set()
@@ -404,7 +404,7 @@ class AsyncIPFSClient(Base, MapCalls):
             raise InvalidError(f"{MAX_RESULTS} or more records match: pass a limit, or filter the table of query() without arguments")
         return _tables.records(records)
 
-    def _all_records(self) -> AsyncGenerator[Json, None]:
+    def _all_records(self) -> AsyncGenerator[Json]:
         # Pages are in a node's own order of storage, so they cannot continue on another.
         return self._session.pages(Request("GET /api/v2/meta/all", first_node=True), "records")
 
@@ -426,7 +426,7 @@ class AsyncIPFSClient(Base, MapCalls):
 
     # Events
 
-    async def events(self, topics: Sequence[str] = (), *, after: str | None = None, heartbeats: bool = False) -> AsyncGenerator[Json, None]:
+    async def events(self, topics: Sequence[str] = (), *, after: str | None = None, heartbeats: bool = False) -> AsyncGenerator[Json]:
         """Follows events from the first iteration on, and reconnects. An event of the type `missed` reports a gap."""
         while True:
             query = {"format": "lines", "topics": ",".join(words(topics)) or None, "after": after}

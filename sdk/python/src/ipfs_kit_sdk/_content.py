@@ -23,7 +23,7 @@ async def entries(session: Session, cid: str) -> list[Json]:
     return [{"name": e["Name"], "cid": e["Hash"], "size": e["Size"], "type": ENTRY_TYPES.get(e["Type"], "unknown")} for e in links]
 
 
-async def stream(session: Session, path: str, offset: int, length: int | None) -> AsyncGenerator[bytes, None]:
+async def stream(session: Session, path: str, offset: int, length: int | None) -> AsyncGenerator[bytes]:
     path = await Resolver().resolve(session, path)
     if path.startswith(("/ipns/", "ipns://")):
         # A resumed read must not continue in another version.
@@ -38,7 +38,7 @@ async def stream(session: Session, path: str, offset: int, length: int | None) -
                     done += len(piece)
                     yield piece
             return
-        except (OfflineError, TimedOutError):
+        except OfflineError, TimedOutError:
             if done == before:
                 raise
 

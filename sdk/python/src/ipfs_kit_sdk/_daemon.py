@@ -77,7 +77,7 @@ def _find(repo: Path) -> Address | None:
         with httpx.Client(transport=httpx.HTTPTransport(uds=address.socket, verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))) as http:
             # A killed daemon leaves its files behind, and its port may be another's by now.
             return address if repo.samefile(http.get(f"{address.url}/health").json()["repo"]) else None
-    except (OSError, ValueError, KeyError, TypeError, httpx.TransportError):
+    except OSError, ValueError, KeyError, TypeError, httpx.TransportError:
         return None
 
 

@@ -120,6 +120,8 @@ class Form:
         elif path.is_symlink() and not path.exists():
             raise ValueError(f"{path} is a symbolic link to {os.readlink(path)}, which does not exist")
         else:
+            # The tests above are also false for a path that this user may not inspect, and `stat` raises that error.
+            path.stat()
             raise ValueError(f"{path} is neither a file nor a folder")
 
     def _part(self, name: str, media_type: str, source: Iterable[bytes]) -> Iterator[bytes]:

@@ -10,16 +10,14 @@ import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 import httpx
 
 from ._address import Address
 
-T = TypeVar("T")
 
-
-def finish(coroutine: Coroutine[Any, Any, T]) -> T:
+def finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
     try:
         coroutine.send(None)
     except StopIteration as stop:
@@ -27,7 +25,7 @@ def finish(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("a blocking call was suspended")
 
 
-class Pools(Generic[T]):
+class Pools[T]:
     """Connections by node and by process: a forked child must not use its parent's."""
 
     def __init__(self, transport: Callable[..., T], ca_file: str | None) -> None:
@@ -60,14 +58,14 @@ class BlockingIO:
     def upload(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         return pieces
 
-    async def download(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+    async def download(self, response: httpx.Response) -> AsyncGenerator[bytes]:
         try:
             for piece in response.iter_bytes():
                 yield piece
         finally:
             response.close()
 
-    async def offload(self, work: Callable[[], T]) -> T:
+    async def offload[T](self, work: Callable[[], T]) -> T:
         return work()
 
     async def sleep(self, seconds: float) -> None:
@@ -76,7 +74,7 @@ class BlockingIO:
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         threading.Thread(target=finish, args=[work], daemon=True).start()
 
-    async def result(self, future: Future[T], seconds: float) -> T:
+    async def result[T](self, future: Future[T], seconds: float) -> T:
         return future.result(min(seconds, threading.TIMEOUT_MAX))
 
     async def close(self) -> None:
@@ -93,18 +91,18 @@ class AsyncIO:
     async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
         return await self._pools.get(node).handle_async_request(request)
 
-    async def upload(self, pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+    async def upload(self, pieces: Iterator[bytes]) -> AsyncGenerator[bytes]:
         while (piece := await self.offload(lambda: next(pieces, None))) is not None:
             yield piece
 
-    async def download(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+    async def download(self, response: httpx.Response) -> AsyncGenerator[bytes]:
         try:
             async for piece in response.aiter_bytes():
                 yield piece
         finally:
             await response.aclose()
 
-    async def offload(self, work: Callable[[], T]) -> T:
+    async def offload[T](self, work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
 
     async def sleep(self, seconds: float) -> None:
@@ -115,7 +113,7 @@ class AsyncIO:
         self._spawned.add(task)
         task.add_done_callback(self._spawned.discard)
 
-    async def result(self, future: Future[T], seconds: float) -> T:
+    async def result[T](self, future: Future[T], seconds: float) -> T:
         return await asyncio.wait_for(asyncio.wrap_future(future), seconds)
 
     async def close(self) -> None:

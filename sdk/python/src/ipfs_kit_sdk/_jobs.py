@@ -136,15 +136,15 @@ class JobCalls:
         """Removes an ended job, and releases its input and results."""
         await self._session.call(Request("POST /api/v2/jobs/rm", {"id": id}))
 
-    def jobs(self, state: str | None = None, *, foreground: bool = False) -> AsyncGenerator[Json, None]:
+    def jobs(self, state: str | None = None, *, foreground: bool = False) -> AsyncGenerator[Json]:
         """The submitted jobs, the newest first. `foreground` adds the node's latest jobs of `run_job`, `map` and `job run`."""
         query = {"state": state, "foreground": True} if foreground else {"state": state}
         return self._session.pages(Request("GET /api/v2/jobs", query), "jobs")
 
-    def job_tasks(self, id: str, state: str | None = None) -> AsyncGenerator[Json, None]:
+    def job_tasks(self, id: str, state: str | None = None) -> AsyncGenerator[Json]:
         """A job's tasks, in the order of their submission."""
         return self._session.pages(Request("GET /api/v2/jobs/tasks", {"id": id, "state": state}), "tasks")
 
-    def job_logs(self, id: str, *, follow: bool = False) -> AsyncGenerator[Json, None]:
+    def job_logs(self, id: str, *, follow: bool = False) -> AsyncGenerator[Json]:
         """What a job's tasks have printed, as `text`."""
         return self._session.lines(Request("GET /api/v2/jobs/logs", {"id": id, "follow": follow}, unlimited=follow))

@@ -83,7 +83,7 @@ async def commit(session: Session, body: Json, details: Json) -> Json:
 async def _remembered_chunker(session: Session, body: Json) -> str | None:
     try:
         latest = await session.call(Request("GET /api/v2/registry/version", {"kind": body["kind"], "arg": body["version"]["name"]}))
-    except (NotFoundError, ConflictError, DeniedError):
+    except NotFoundError, ConflictError, DeniedError:
         # The name is new or ambiguous, or the token may only write.
         return None
     chunker: str | None = latest.get("chunker")

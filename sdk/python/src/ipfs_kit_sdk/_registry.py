@@ -86,7 +86,7 @@ class AsyncRegistry:
         """The version that a reference begins with, and the path after it."""
         try:
             return await self.get(reference), ""
-        except (NotFoundError, InvalidError):
+        except NotFoundError, InvalidError:
             if "/" not in reference:
                 raise
 

@@ -55,7 +55,7 @@ async def spool_archive(session: Session, root: str, spool: IO[bytes]) -> None:
     spool.seek(0)
 
 
-async def read_archive(session: Session, root: str) -> AsyncGenerator[tuple[str, bytes], None]:
+async def read_archive(session: Session, root: str) -> AsyncGenerator[tuple[str, bytes]]:
     """A folder's files from its TAR archive, which unlike a listing keeps names that are not UTF-8."""
     with tempfile.TemporaryFile() as spool:
         await spool_archive(session, root, spool)

@@ -112,7 +112,7 @@ class Session:
             return [] if self._repo == Path(DEFAULT_REPO).expanduser() else ["--repo", str(self._repo)]
         return ["--api-url", _api_url(self._current)] if self._current else []
 
-    async def pages(self, request: Request, key: str) -> AsyncGenerator[Json, None]:
+    async def pages(self, request: Request, key: str) -> AsyncGenerator[Json]:
         while True:
             page = await self.call(request)
             for item in page[key]:
@@ -121,7 +121,7 @@ class Session:
                 return
             request.query["after"] = page["next"]
 
-    async def lines(self, request: Request) -> AsyncGenerator[Json, None]:
+    async def lines(self, request: Request) -> AsyncGenerator[Json]:
         rest = b""
         async with aclosing(self.stream(request)) as pieces:
             async for piece in pieces:
@@ -129,7 +129,7 @@ class Session:
                 for line in filter(None, lines):
                     yield decode(line)
 
-    async def stream(self, request: Request, whole: bool = False) -> AsyncGenerator[bytes, None]:
+    async def stream(self, request: Request, whole: bool = False) -> AsyncGenerator[bytes]:
         """The reply's body. Nothing is repeated after the first piece, which with `whole` is the only one."""
         repeatable = request.repeatable or request.route.startswith("GET ")
         failures: dict[Address, errors.IPFSError] = {}
@@ -178,7 +178,7 @@ class Session:
         kinds = {type(failure) for failure in failures.values()}
         raise (kinds.pop() if len(kinds) == 1 else errors.OfflineError)("; ".join(map(str, failures.values())))
 
-    async def _body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+    async def _body(self, response: httpx.Response) -> AsyncGenerator[bytes]:
         """The pieces of a reply, and then the error that has ended it, if any."""
         trailers = _trailers.watch(response)
         async with aclosing(self.io.download(response)) as pieces:
@@ -263,6 +263,6 @@ def _refusal(status: int, body: bytes) -> errors.IPFSError:
     try:
         reply = json.loads(body)
         kind, message = reply["Kind"], reply["Message"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         kind, message = STATUSES.get(status), f"status {status}: {body[:200].decode(errors='replace')}"
     return KINDS.get(kind, errors.IPFSError)(message)

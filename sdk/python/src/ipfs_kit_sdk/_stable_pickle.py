@@ -7,6 +7,7 @@ import dataclasses
 import hashlib
 import inspect
 import random
+from annotationlib import Format, ForwardRef, get_annotations
 from contextlib import suppress
 from itertools import pairwise
 from types import FunctionType, ModuleType
@@ -58,11 +59,23 @@ class StablePickler(cloudpickle.Pickler):  # type: ignore[misc]
             self.unstable.add("`from random import …` sends the generator's state; write `import random`")
         if isinstance(value, TypeVar):
             return self._with_class_id(*self.dispatch_table[TypeVar](value))
+        if isinstance(value, ForwardRef):
+            # It refers to all globals of its module.
+            return ForwardRef, (value.__forward_arg__,)
 
-        reduced = super().reducer_override(value)
+        try:
+            reduced = super().reducer_override(value)
+        except NameError:
+            if not isinstance(value, FunctionType):
+                raise
+            reduced = super().reducer_override(_with_annotations_as_text(value))
+
         if isinstance(value, type) and isinstance(reduced, tuple) and len(reduced) > 2:
             attributes, _ = reduced[2]
             _drop_generated(value, attributes)
+            # Python evaluates them on demand, by a function that cloudpickle leaves out.
+            if annotations := _annotations(value):
+                attributes["__annotations__"] = annotations
             return self._with_class_id(*reduced)
         return reduced
 
@@ -94,15 +107,35 @@ class StablePickler(cloudpickle.Pickler):  # type: ignore[misc]
         return [member for _, member in keyed]
 
 
+def _annotations(value: type | FunctionType) -> dict[str, Any]:
+    """They are text if they use a name that only a type checker imports."""
+    try:
+        return get_annotations(value)
+    except NameError:
+        return get_annotations(value, format=Format.STRING)
+
+
+def _with_annotations_as_text(function: FunctionType) -> FunctionType:
+    """A copy of a function whose annotations cloudpickle cannot evaluate."""
+    copy = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)
+    for name in ("__name__", "__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__", "__dict__"):
+        setattr(copy, name, getattr(function, name))
+    copy.__annotations__ = _annotations(function)
+    return copy
+
+
 def _drop_generated(kind: type, attributes: dict[str, Any]) -> None:
     """Removes what Python has added to a class, where that differs between runs."""
-    # A cache, which appears when the first instance is pickled.
+    # Caches, which appear when the first instance is pickled, and when the annotations are first read.
     attributes.pop("__slotnames__", None)
+    attributes.pop("__annotations_cache__", None)
 
     # A dataclass without a docstring gets its signature, in which defaults show addresses and the order of sets.
     with suppress(TypeError, ValueError):
-        if dataclasses.is_dataclass(kind) and kind.__doc__ == f"{kind.__name__}{inspect.signature(kind)}".replace(" -> None", ""):
-            attributes["__doc__"] = kind.__name__
+        if dataclasses.is_dataclass(kind):
+            signature = inspect.signature(kind, annotation_format=Format.FORWARDREF)
+            if kind.__doc__ == f"{kind.__name__}{signature}".replace(" -> None", ""):
+                attributes["__doc__"] = kind.__name__
 
 
 class _Fingerprints:

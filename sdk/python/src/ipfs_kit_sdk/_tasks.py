@@ -43,7 +43,7 @@ class TaskCalls:
         self._queue: list[Call] = []
 
     @staticmethod
-    def of(session: Session) -> "TaskCalls":
+    def of(session: Session) -> TaskCalls:
         """A forked child has none of its parent's threads, and so needs its own."""
         calls = session.task_calls.get(os.getpid())
         return calls or session.task_calls.setdefault(os.getpid(), TaskCalls(session))
@@ -121,7 +121,7 @@ class TaskCalls:
         try:
             if calls:
                 await self._exchange(submissions, waits)
-        except (errors.InvalidError, errors.DeniedError, errors.NotFoundError):
+        except errors.InvalidError, errors.DeniedError, errors.NotFoundError:
             # An earlier release lacks the route, and one wrong call must not fail the others.
             failure = None
         except errors.IPFSError as error:

@@ -8,7 +8,7 @@ from contextlib import closing
 from dataclasses import KW_ONLY, dataclass, field
 from itertools import chain, count, islice
 from random import Random
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from weakref import WeakSet
 
 from . import _sources
@@ -18,8 +18,6 @@ from ._samples import GROUP_BYTES, GROUP_FILES
 from ._session import Json
 
 __all__ = ["IPFSDataLoader"]
-
-T = TypeVar("T")
 
 
 @dataclass(eq=False)
@@ -42,7 +40,7 @@ class IPFSDataLoader:
             raise ValueError("batch_size is at least 1, prefetch at least 0, and rank from 0 to world_size - 1")
         self._loaded: _sources.Files | _sources.Rows | None = None
         self._pattern: str | None = None
-        self._iterations: WeakSet[Generator[Any, None, None]] = WeakSet()
+        self._iterations: WeakSet[Generator[Any]] = WeakSet()
         self._move(0, 0)
 
     def __getstate__(self) -> Json:
@@ -120,10 +118,10 @@ class IPFSDataLoader:
     def _move(self, epoch: int, batch: int) -> None:
         self.epoch, self._handed_out, self._resume_at = epoch, batch, batch
 
-    def _iterate(self, batches: Callable[[int, int], Iterable[T]]) -> Iterator[T]:
+    def _iterate[T](self, batches: Callable[[int, int], Iterable[T]]) -> Iterator[T]:
         """Counts batches as the caller gets them, however many were read ahead."""
 
-        def counted() -> Generator[T, None, None]:
+        def counted() -> Generator[T]:
             epoch, first, self._resume_at = self.epoch, self._resume_at, 0
             for number, batch in enumerate(batches(epoch, first), first + 1):
                 self._handed_out = number
@@ -141,7 +139,7 @@ class IPFSDataLoader:
         own = islice(chain.from_iterable(orders), self.rank * share, (self.rank + 1) * share)
         return (list(islice(own, self.batch_size)) for _ in range(len(self)))
 
-    def _batches(self, epoch: int, first: int, step: int = 1) -> Generator[list[Any], None, None]:
+    def _batches(self, epoch: int, first: int, step: int = 1) -> Generator[list[Any]]:
         read, batches = self._source.reader(), islice(self._numbers(epoch), first, None, step)
         samples_a_read = min(GROUP_FILES, GROUP_BYTES * self._source.count // max(1, self._source.size))
         batches_a_read = max(1, samples_a_read // self.batch_size)
@@ -153,7 +151,7 @@ class IPFSDataLoader:
                     yield list(map(self.transform, batch)) if self.transform else batch
 
 
-def _ahead(read: _sources.Read, reads: Iterator[list[int]], depth: int) -> Generator[list[Any], None, None]:
+def _ahead(read: _sources.Read, reads: Iterator[list[int]], depth: int) -> Generator[list[Any]]:
     thread = ThreadPoolExecutor(1, "ipfs-kit-loader")
     pending: deque[Future[list[Any]]] = deque()
     try:
