@@ -13,6 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from daemons import THIS_PYTHON
 from garage import KIT, MIB, TARGET, Node, eventually, scope
 from package_index import Index, build_wheel
 
@@ -149,7 +150,10 @@ def with_indexes() -> tuple[Node, str]:
     write("in/a", "a")
     write("system/uv/uv.toml", f'[[index]]\nurl = "{public.url}"\ndefault = true\n')
 
-    node = Node("node", tasks_program_authors="self").start()
+    # As `uv run` does, jobs choose the libraries of these scripts for this Python and later ones.
+    node = Node("node", tasks_program_authors="self")
+    node.env |= THIS_PYTHON
+    node.start()
     node.env |= {"UV": UV, "UV_PYTHON": sys.executable, "HOME": os.path.abspath("home"), "XDG_CONFIG_DIRS": os.path.abspath("system")}
     return node, team.url
 
