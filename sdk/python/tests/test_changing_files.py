@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from ipfs_kit_sdk import IPFSClient, _io, errors
+from ipfs_kit_sdk import IPFSClient, _checked, _io, errors
 
 FILE_BYTES = 3 << 20
 
@@ -64,3 +64,11 @@ def test_other_file_objects_are_not_taken_for_changed(client: IPFSClient, tmp_pa
         written.seek(0)
         written.write(b"HEAD")
         assert client.add(packed, pin=False) == client.add(written, pin=False) == client.add(data, pin=False)
+
+
+def test_a_file_that_was_written_long_ago_is_uploaded(client: IPFSClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_checked, "DIRTY_SECONDS", -1)
+    data = os.urandom(FILE_BYTES)
+    (tmp_path / "old").write_bytes(data)
+
+    assert client.get(client.add(tmp_path / "old")["cid"]) == data

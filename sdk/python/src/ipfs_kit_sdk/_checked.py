@@ -15,6 +15,8 @@ from .errors import ConflictError
 PIECE_BYTES = 1 << 20
 # A write to a dirty mapped page leaves the file's times as they are. Linux writes such a page back after about 30 s.
 DIRTY_SECONDS = 600
+# Linux's number. The module `fcntl` lacks it in Pythons that were built for old systems.
+F_GET_SEALS = 1034
 # The second read ends after this time, because the node closes an upload that pauses for long.
 REREAD_SECONDS = 5
 
@@ -59,7 +61,7 @@ def _is_in_memory(file: IO[bytes]) -> bool:
     import fcntl
 
     try:
-        fcntl.fcntl(file, fcntl.F_GET_SEALS)
+        fcntl.fcntl(file, F_GET_SEALS)
     except OSError:
         return False
     return True
