@@ -80,10 +80,10 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - name: Lint the scripts
         run: .ci/run lint
       - name: Lint the dashboard

@@ -28,6 +28,9 @@ jobs:
       - name: Compare the tag with the crate's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: rustup toolchain install
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Build the packages, for glibc 2.28 whichever the runner has
         run: deploy/package.sh packages
       - name: Install the wheel, and start its daemon from the client
@@ -68,6 +71,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: actions/download-artifact@v5
         with:
           path: packages
