@@ -43,7 +43,7 @@ released_javascript_works() (
   tests=()
   [ -n "${FULL:-}" ] || tests=(--test-name-pattern '^(?!a large file|<root>).')
   cd "$OLD/sdk/js" &&
-    "$TSC" --noCheck --declaration false &&
+    "$TSC" --noCheck --declaration false --rootDir src &&
     FULL='' timeout 600 node --test-reporter spec "${tests[@]}" tests/client.test.mjs
 )
 
