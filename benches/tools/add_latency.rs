@@ -54,7 +54,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
 
     while !is_done(times.len()) {
         // A linear congruential generator gives each add new bytes.
-        for part in bytes.chunks_exact_mut(8) {
+        for part in bytes.as_chunks_mut::<8>().0 {
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);

@@ -3,6 +3,11 @@
 //!
 //! They answer identify and ping, and ask nothing else. Driven by `benches/idle.sh`.
 
+#![expect(
+    unreachable_code,
+    reason = "libp2p's derive passes on the events of protocols that have none"
+)]
+
 use std::time::Duration;
 
 use futures::StreamExt;

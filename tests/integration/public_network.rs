@@ -190,7 +190,7 @@ fn a_gateway_is_reached_through_the_proxy_of_the_environment() {
         let folder = tempfile::tempdir().unwrap();
         let made = rcgen::generate_simple_self_signed(["gateway.test".to_owned()]).unwrap();
         let pem = folder.path().join("gateway.pem");
-        fs::write(&pem, made.cert.pem() + &made.key_pair.serialize_pem()).unwrap();
+        fs::write(&pem, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
         let pem = pem.to_str().unwrap();
 
         let server = start(

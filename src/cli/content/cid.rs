@@ -284,7 +284,7 @@ fn convert(
         let error = Some(error_msg).filter(|text| !text.is_empty());
         FormattedCid {
             given,
-            formatted: Some(formatted).filter(|_| error.is_none()),
+            formatted: error.is_none().then_some(formatted),
             error,
         }
     };

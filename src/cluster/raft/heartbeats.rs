@@ -1,8 +1,9 @@
 //! Sends the leader's heartbeats, and keeps their time limit above the round trip.
 //!
-//! openraft has one setting for the interval and the limit, and ignores a late response. A leader
-//! whose round trip exceeds the limit loses its lease, and no election can replace it. So this
-//! module sends the heartbeats, and slows the [`TimerClock`] when the round trip nears the limit.
+//! openraft has one setting for the interval and the limit, and a late response does not count. A
+//! leader whose round trip exceeds the limit loses its lease, and no election can replace it. So
+//! this module sends the heartbeats, and slows the [`TimerClock`] when the round trip nears the
+//! limit.
 
 use std::{
     collections::VecDeque,

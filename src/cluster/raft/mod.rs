@@ -7,6 +7,7 @@
 //! view of the membership. Start reading at [`options`], then `proposer.rs`. `log.rs`,
 //! `state_machine.rs` and `network.rs` implement openraft's traits.
 
+mod background;
 mod compat;
 mod error;
 mod heartbeats;
@@ -29,7 +30,7 @@ use std::{
 };
 
 use openraft::{
-    ChangeMembers, ReadPolicy,
+    ChangeMembers, RaftMetrics, ReadPolicy,
     async_runtime::WatchReceiver,
     errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError},
     raft::Precondition,
@@ -45,6 +46,7 @@ use super::{
     state::{Command, Event, KvTables, Reply, Request, StateReader},
 };
 use crate::base::{Multiaddr, NodeId, PeerId, Tasks};
+use background::Background;
 use proposer::{LogClock, Proposer};
 use state_machine::StateMachine;
 use timer_clock::TimerClock;
@@ -109,6 +111,7 @@ struct Inner {
     snapshots: SnapshotPolicy,
     timing: Timing,
     timers: TimerClock,
+    background: Background,
     round_trips: RoundTrips,
     /// The tasks that serve other masters.
     serving: Tasks,
@@ -151,7 +154,10 @@ impl Raft {
     /// callers.
     pub async fn propose(&self, requests: Vec<Request>) -> Result<Vec<Reply>, ProposeError> {
         if let Err(forward) = self.inner.raft.as_leader() {
-            return Err(proposer::not_leader(&forward));
+            return Err(match self.status().stopped {
+                Some(reason) => ProposeError::Stopped(reason),
+                None => proposer::not_leader(&forward),
+            });
         }
         self.inner.proposer.propose(requests).await
     }
@@ -249,8 +255,8 @@ impl Raft {
         )
     }
 
-    /// Replaces the voters by joint consensus, if the membership is still that of `group`. Removed
-    /// voters become learners.
+    /// Replaces the voters, if the membership is still that of `group`. Removed voters become
+    /// learners.
     pub(crate) async fn set_voters(
         &self,
         group: &RaftGroup,
@@ -263,18 +269,18 @@ impl Raft {
 
     /// Completes an interrupted change of voters: leaves joint consensus for the new configuration.
     pub(crate) async fn complete_change(&self, group: &RaftGroup) -> Result<(), ProposeError> {
-        // openraft leaves the joint configuration with any change; this one changes nothing else.
+        // Any change of the voters leaves the joint configuration; this one changes nothing else.
         self.change_from(group, ChangeMembers::AddVoterIds(BTreeSet::new()))
             .await
     }
 
-    /// Makes learners voters, by joint consensus.
+    /// Makes learners voters.
     pub async fn promote(&self, nodes: Vec<NodeId>) -> Result<(), ProposeError> {
         let nodes: BTreeSet<u64> = nodes.into_iter().map(types::raw).collect();
         self.change(ChangeMembers::AddVoterIds(nodes), true).await
     }
 
-    /// Removes a master from the membership, by joint consensus if it is a voter.
+    /// Removes a master from the membership.
     pub async fn remove(&self, node: NodeId) -> Result<(), ProposeError> {
         let nodes = BTreeSet::from([node.0]);
         let status = self.status();
@@ -316,7 +322,8 @@ impl Raft {
         .await
     }
 
-    /// Changes the membership. With `retain`, removed voters stay as learners.
+    /// Changes the membership, by joint consensus if an old and a new majority could be disjoint.
+    /// With `retain`, removed voters stay as learners.
     async fn change(
         &self,
         change: ChangeMembers<u64, MasterNode>,
@@ -343,14 +350,20 @@ impl Raft {
         retain: bool,
         condition: Option<Precondition<TypeConfig>>,
     ) -> Result<(), ProposeError> {
-        match timeout(
-            CHANGE_TIMEOUT,
-            self.inner
-                .raft
-                .change_membership_if(change, retain, condition),
-        )
-        .await
-        {
+        let raft = &self.inner.raft;
+        let changed = async {
+            // openraft refuses a change until the leader has committed an entry of its own. If Raft
+            // has stopped, the change has the reason.
+            let is_ready = |m: &RaftMetrics<TypeConfig>| {
+                let applied_by = m.last_applied.map(|id| id.leader_id);
+                !m.state.is_leader() || applied_by == Some(m.vote.leader_id)
+            };
+            let _ = raft.wait(None).metrics(is_ready, "the first entry").await;
+
+            raft.change_membership_if(change, retain, condition).await
+        };
+
+        match timeout(CHANGE_TIMEOUT, changed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(f)))) => {
                 Err(proposer::not_leader(&f))
@@ -448,6 +461,8 @@ impl Raft {
         if let Err(e) = self.inner.raft.shutdown().await {
             warn!(%e, "raft did not stop cleanly");
         }
+        self.inner.background.end().await;
+
         if let Err(e) = self.inner.machine.sync().await {
             warn!(%e, "failed to sync the cluster's state to disk");
         }

@@ -24,8 +24,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -41,13 +41,14 @@ use crate::{
 };
 
 use super::{
+    background::Background,
     heartbeats::Stopwatch,
     link::{BoxDuplex, Link, StreamKind},
     options::Authorise,
     pacing::paced,
     snapshot::SnapshotFile,
     state_machine::SnapshotOf,
-    timer_clock::timeout,
+    timer_clock::{sleep, timeout},
     types::{LogIdOf, MasterNode, TypeConfig, VoteOf, encode_entry},
     wire::{AppendRequest, Hello, MAX_FRAME_BYTES, PIPELINE, RaftRequest, RaftResponse},
 };
@@ -177,6 +178,14 @@ pub(crate) fn network_error(e: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(e))
 }
 
+/// The output of `work`; `None` if it takes longer than `limit`, or if Raft shuts down.
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        output = timeout(limit, work) => output.ok(),
+        () = Background::current().ending() => None,
+    }
+}
+
 pub(crate) async fn read_response(
     reader: &mut ReadHalf<BoxDuplex>,
 ) -> Result<RaftResponse, FrameError> {
@@ -281,9 +290,9 @@ impl NetworkClient {
 
         // Opening the stream takes a round trip too, so the call needs all the time that openraft
         // gives it.
-        timeout(option.hard_ttl(), work)
+        within(option.hard_ttl(), work)
             .await
-            .unwrap_or_else(|_| Err(unreachable("timed out waiting for a response")))
+            .unwrap_or_else(|| Err(unreachable("timed out waiting for a response")))
     }
 
     async fn request_vote(
@@ -305,7 +314,7 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let once = Box::pin(futures::stream::once(async { rpc }));
         let mut responses = RaftNetworkV2::stream_append(self, once, option).await?;
         let result = responses
@@ -314,28 +323,36 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
             .ok_or_else(|| network_error("the stream ended without a response"))??;
         // The end of the stream returns the connection.
         while responses.next().await.is_some() {}
-        Ok(result.into())
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> RaftFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    ) -> RaftFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            // openraft sends no heartbeat until the last one has ended, so a late one is given up.
+            let deadline = self.is_for_heartbeats.then(|| sleep(option.hard_ttl()));
+
             let response_timeout = self.factory.response_timeout.max(option.soft_ttl());
             let conn = match idle(&mut self.conn).take() {
                 Some(conn) => conn,
                 None => {
-                    let dialled = timeout(response_timeout, self.dial()).await;
-                    if matches!(dialled, Ok(Err(_))) {
+                    let limit = if self.is_for_heartbeats {
+                        option.hard_ttl()
+                    } else {
+                        response_timeout
+                    };
+                    let dialled = within(limit, self.dial()).await;
+                    if matches!(dialled, Some(Err(_))) {
                         tokio::time::sleep(REDIAL_COOLDOWN).await;
                     }
                     let (reader, writer) =
-                        dialled.unwrap_or_else(|_| Err(unreachable("timed out connecting")))?;
+                        dialled.unwrap_or_else(|| Err(unreachable("timed out connecting")))?;
                     Conn {
                         stopwatch: self.stopwatch(),
                         ..Conn::new(reader, writer)
@@ -357,7 +374,11 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                 response_timeout,
                 closed: false,
             };
-            Ok(Box::pin(stream) as BoxStream<'s, _>)
+            let stream = stream.take_until(Background::current().ending());
+            Ok(match deadline {
+                Some(deadline) => stream.take_until(deadline).boxed(),
+                None => stream.boxed(),
+            })
         })
     }
 
@@ -366,7 +387,8 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.request_vote(RaftRequest::Vote(rpc), option).await
+        self.request_vote(RaftRequest::Vote(rpc.into()), option)
+            .await
     }
 
     async fn pre_vote(
@@ -374,7 +396,8 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.request_vote(RaftRequest::PreVote(rpc), option).await
+        self.request_vote(RaftRequest::PreVote(rpc.into()), option)
+            .await
     }
 
     async fn full_snapshot(
@@ -574,7 +597,7 @@ impl<S> Stream for AppendStream<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    type Item = Rpc<StreamAppendResult<TypeConfig>>;
+    type Item = Rpc<AppendResult<TypeConfig>>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
@@ -617,7 +640,7 @@ where
                         .map(|matched| matched.max(sent.map_or(0, |id| id.index)));
                     Ok(Ok(sent))
                 }
-                Ok(RaftResponse::Append(Err(e))) => Ok(Err(e)),
+                Ok(RaftResponse::Append(Err(e))) => Ok(Err(e.into())),
                 Ok(RaftResponse::Refused(reason)) => Err(unreachable(reason)),
                 Ok(_) => Err(network_error("the response does not match the request")),
                 Err(reason) => Err(network_error(reason)),

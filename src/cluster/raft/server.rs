@@ -8,7 +8,7 @@ use futures::{
     io::{ReadHalf, WriteHalf},
     stream,
 };
-use openraft::raft::AppendEntriesRequest;
+use openraft::{async_runtime::WatchReceiver, raft::AppendEntriesRequest};
 use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,
@@ -20,7 +20,7 @@ use super::{
     snapshot::maintain_log,
     state_machine::StateMachine,
     succession::LeaderActivity,
-    types::{TypeConfig, decode_entry},
+    types::{TypeConfig, VoteOf, decode_entry},
     wire::{AppendRequest, Hello, MAX_FRAME_BYTES, MAX_HELLO_BYTES, RaftRequest, RaftResponse},
 };
 use crate::base::{NodeId, PeerId, Tasks, frame};
@@ -194,10 +194,12 @@ impl RaftServer {
                 Some(RaftRequest::Append(first)) => {
                     return self.serve_appends(first, reader, writer).await;
                 }
-                Some(RaftRequest::Vote(request)) => {
+                Some(RaftRequest::Vote(candidacy)) => {
+                    let request = candidacy.into_request(self.current_vote());
                     RaftResponse::Vote(self.raft.vote(request).await.map_err(text)?)
                 }
-                Some(RaftRequest::PreVote(request)) => {
+                Some(RaftRequest::PreVote(candidacy)) => {
+                    let request = candidacy.into_request(self.current_vote());
                     RaftResponse::Vote(self.raft.pre_vote(request).await.map_err(text)?)
                 }
                 Some(RaftRequest::Transfer(request)) => RaftResponse::Transfer(
@@ -209,6 +211,10 @@ impl RaftServer {
             };
             respond(&mut writer, &reply).await?;
         }
+    }
+
+    fn current_vote(&self) -> VoteOf {
+        self.raft.metrics().borrow_watched().vote
     }
 
     /// Serves a pipeline of appends. After its first append, a stream carries no other requests.
@@ -229,7 +235,7 @@ impl RaftServer {
 
         let mut results = std::pin::pin!(self.raft.stream_append(requests));
         while let Some(result) = results.next().await {
-            let result = result.map_err(text)?;
+            let result = result.map_err(text)?.map_err(Into::into);
             let ended = result.is_err();
             respond(&mut writer, &RaftResponse::Append(result)).await?;
             if ended {

@@ -7,7 +7,9 @@ use openraft::{Config, RaftState, SnapshotPolicy as RaftSnapshotPolicy};
 use tokio::sync::{broadcast, watch};
 
 use super::{
-    Inner, OpenRaft, Raft, heartbeats, identity,
+    Inner, OpenRaft, Raft,
+    background::Background,
+    heartbeats, identity,
     link::Link,
     log::LogStore,
     log_marker,
@@ -67,8 +69,8 @@ fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterEr
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         enable_pre_vote: Some(true),
-        // A leader killed during an fdatasync may lose entries that followers have stored. If it
-        // led on in the same term, it could reuse their log ids for other entries.
+        // A restarted leader would campaign at once and without a pre-vote, and so could depose the
+        // master that has replaced it.
         enable_leader_restore: Some(false),
         // A leader without a majority pauses its heartbeats, so that the followers it still reaches
         // may vote for another.
@@ -241,8 +243,10 @@ async fn start_by(
     state.meta().map_err(state_error)?;
     let config = Arc::new(config(timing, snapshots)?);
     let timers = TimerClock::new();
-    let raft = timers
-        .scope(OpenRaft::new(node.0, config, factory, log, machine.clone()))
+    let background = Background::default();
+    let starting = OpenRaft::new(node.0, config, factory, log, machine.clone());
+    let raft = background
+        .scope(timers.scope(starting))
         .await
         .map_err(|e| ClusterError::Raft {
             reason: e.to_string(),
@@ -309,6 +313,7 @@ async fn start_by(
             snapshots,
             timing,
             timers,
+            background,
             round_trips,
             serving,
         }),

@@ -24,7 +24,7 @@ use super::{
     snapshot::{LogSizes, SnapshotContent, SnapshotFile, SnapshotStore},
     stored::{self, Stored},
     types::{
-        CommittedLeaderId, EntryOf, LogIdOf, MasterNode, Replies, SnapshotMetaOf,
+        CommittedLeaderId, EntryOf, LogIdOf, MembershipOf, Replies, SnapshotMetaOf,
         StoredMembershipOf, TypeConfig, decode_small,
     },
 };
@@ -41,7 +41,7 @@ const MAX_INLINE_ROWS: usize = 256;
 /// Bytes of an entry in the log beside its requests.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-pub(crate) type SnapshotOf = Snapshot<CommittedLeaderId, u64, MasterNode, SnapshotFile>;
+pub(crate) type SnapshotOf = Snapshot<CommittedLeaderId, MembershipOf, SnapshotFile>;
 
 /// The last applied entry and membership; written in the same commit as the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

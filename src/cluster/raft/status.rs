@@ -21,7 +21,8 @@ use super::{
 /// before it.
 pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
     let text = fatal.to_string();
-    text.rsplit_once("std::io::error::Error: ")
+    let error_type = format!("{}: ", std::any::type_name::<std::io::Error>());
+    text.rsplit_once(&error_type)
         .map_or(text.as_str(), |(_, cause)| cause)
         .to_owned()
 }
@@ -63,7 +64,10 @@ fn update(
     if changed || new_membership {
         changed |= set(&mut status.leader_info, leader.and_then(|id| info(&id)))
             | set(&mut status.voters, listed(&mut membership.voter_ids()))
-            | set(&mut status.learners, listed(&mut membership.learner_ids()));
+            | set(
+                &mut status.learners,
+                listed(&mut membership.non_write_voter_ids()),
+            );
     }
 
     // openraft refuses proposals until the leader's own committed vote is durable.

@@ -6,9 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{
     LogId, Membership, StoredMembership,
-    raft::{
-        StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
-    },
+    raft::{StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteResponse},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned, de::Error};
 
@@ -222,35 +220,6 @@ impl Stored for SnapshotMetaOf {
         Ok(SnapshotMetaOf {
             last_log_id: Stored::from_own(own.last_log_id)?,
             last_membership: Stored::from_own(own.last_membership)?,
-        })
-    }
-}
-
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct OwnVoteRequest {
-    vote: OwnVote,
-    last_log_id: Option<OwnLogId>,
-    #[serde(default)]
-    leadership_transfer: bool,
-}
-
-impl Stored for VoteRequest<TypeConfig> {
-    type Own = OwnVoteRequest;
-
-    fn to_own(&self) -> OwnVoteRequest {
-        OwnVoteRequest {
-            vote: self.vote.to_own(),
-            last_log_id: self.last_log_id.to_own(),
-            leadership_transfer: self.leadership_transfer,
-        }
-    }
-
-    fn from_own(own: OwnVoteRequest) -> Result<Self, String> {
-        Ok(VoteRequest {
-            vote: Stored::from_own(own.vote)?,
-            last_log_id: Stored::from_own(own.last_log_id)?,
-            leadership_transfer: own.leadership_transfer,
         })
     }
 }

@@ -5,6 +5,8 @@
 //! granted, and asks for an election by pre-votes. The others grant these only after they have
 //! given up the leader too, so one follower alone changes nothing. A machine that vanishes refuses
 //! nothing; then the election timeouts decide.
+//!
+//! It also replaces a leader that has handed the only vote to this master.
 
 use std::{
     sync::{
@@ -89,9 +91,12 @@ impl Succession {
             loop {
                 tokio::select! {
                     () = activity.stream_ended.notified() => {}
-                    _ = ticks.tick() => if !self.is_suspicious(activity.silence()) {
-                        continue;
-                    },
+                    _ = ticks.tick() => {
+                        self.take_over_as_only_voter().await;
+                        if !self.is_suspicious(activity.silence()) {
+                            continue;
+                        }
+                    }
                 }
 
                 if let Some(leader) = self.leader()
@@ -106,6 +111,21 @@ impl Succession {
 
     fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.timing.heartbeat_ms)
+    }
+
+    /// openraft lets a leader without a vote lead on, and released masters do not step down.
+    async fn take_over_as_only_voter(&self) {
+        let follows_alone = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.current_leader.is_some_and(|id| id != self.node.0)
+                && metrics.membership_config.voter_ids().eq([self.node.0])
+        };
+
+        // If Raft has stopped, its status has the reason.
+        if follows_alone {
+            let _ = self.raft.trigger().elect(false).await;
+        }
     }
 
     /// Whether two heartbeats are missing, and the election timeouts have not expired anyway.

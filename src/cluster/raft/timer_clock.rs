@@ -21,6 +21,7 @@ use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::background::Background;
 use crate::base::time::timer_now;
 
 /// The stretch at which the clock keeps real time.
@@ -110,6 +111,14 @@ impl openraft::Instant for TimerInstant {
             .try_with(TimerClock::now)
             .unwrap_or_else(|_| TimerInstant(timer_now()))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(TimerInstant)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(TimerInstant)
+    }
 }
 
 impl Add<Duration> for TimerInstant {
@@ -195,11 +204,16 @@ impl<F: Future> Future for Timeout<F> {
     }
 }
 
+/// As tokio's `sleep`, on the clock of the running task.
+pub(super) fn sleep(duration: Duration) -> Sleep {
+    Runtime::sleep(duration)
+}
+
 /// As tokio's `timeout`, on the clock of the running task.
 pub(super) fn timeout<F: Future>(limit: Duration, work: F) -> Timeout<F> {
     Timeout {
         work: Box::pin(work),
-        limit: Runtime::sleep(limit),
+        limit: sleep(limit),
     }
 }
 
@@ -229,7 +243,8 @@ impl AsyncRuntime for Runtime {
         F: Future + OptionalSend + 'static,
         F::Output: OptionalSend + 'static,
     {
-        Base::spawn(CLOCK.scope(TimerClock::current(), work))
+        let work = CLOCK.scope(TimerClock::current(), work);
+        Base::spawn(Background::current().scope(work))
     }
 
     fn sleep(duration: Duration) -> Sleep {

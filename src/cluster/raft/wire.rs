@@ -38,9 +38,9 @@ pub(crate) enum RaftRequest {
     /// Entries to store, or a heartbeat.
     Append(AppendRequest),
     /// Requests a vote.
-    Vote(#[serde(with = "stored")] VoteRequest<TypeConfig>),
+    Vote(Candidacy),
     /// Asks whether the vote would be granted.
-    PreVote(#[serde(with = "stored")] VoteRequest<TypeConfig>),
+    PreVote(Candidacy),
     /// Transfers the leadership.
     Transfer(#[serde(with = "stored")] TransferLeaderRequest<TypeConfig>),
 }
@@ -56,6 +56,41 @@ pub(crate) struct AppendRequest {
     #[serde(with = "stored")]
     pub commit: Option<LogIdOf>,
     pub entries: Vec<serde_bytes::ByteBuf>,
+}
+
+/// openraft's vote request. It does not name the leader that has ordered a transfer, because
+/// released masters refuse unknown fields.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Candidacy {
+    #[serde(with = "stored")]
+    pub vote: VoteOf,
+    #[serde(with = "stored")]
+    pub last_log_id: Option<LogIdOf>,
+    #[serde(default)]
+    pub leadership_transfer: bool,
+}
+
+impl Candidacy {
+    /// The request for a master whose vote is `current`. A transfer ends the lease of whichever
+    /// leader that master follows, which is safe because no read relies on a lease.
+    pub fn into_request(self, current: VoteOf) -> VoteRequest<TypeConfig> {
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from: self.leadership_transfer.then_some(current),
+        }
+    }
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        Candidacy {
+            vote: request.vote,
+            last_log_id: request.last_log_id,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
+        }
+    }
 }
 
 /// The response to a [`RaftRequest`] or to a snapshot.

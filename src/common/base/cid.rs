@@ -4,7 +4,7 @@ use std::fmt;
 
 use multihash_codetable::MultihashDigest;
 use sha2::Digest;
-use sha3::digest::ExtendableOutput;
+use shake::digest::ExtendableOutput;
 
 use super::id_text::{self, IdText};
 
@@ -226,7 +226,7 @@ impl Hash {
             }
             Hash::Shake256 => {
                 let mut digest = [0; 64];
-                sha3::Shake256::digest_xof(data, &mut digest);
+                shake::Shake256::digest_xof(data, &mut digest);
                 wrap(&digest)
             }
             Hash::Sha2_512 | Hash::Sha3(_) | Hash::Keccak(_) | Hash::Blake3 => {

@@ -24,24 +24,24 @@ pub(super) fn parse(text: &str) -> Result<u16, String> {
         let (event, _) =
             next.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
         let value = match event {
-            Event::StreamEnd => break,
-            Event::Scalar(..) | Event::SequenceStart(..) if levels.is_empty() => {
+            Event::StreamEnd { .. } => break,
+            Event::Scalar { .. } | Event::SequenceStart { .. } if levels.is_empty() => {
                 return Err("expected `name: value` lines".into());
             }
-            Event::MappingStart(..) => {
+            Event::MappingStart { .. } => {
                 levels.push(Level::BeforeKey);
                 continue;
             }
-            Event::SequenceStart(..) => {
+            Event::SequenceStart { .. } => {
                 levels.push(Level::List);
                 continue;
             }
-            Event::MappingEnd | Event::SequenceEnd => {
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
                 levels.pop();
                 String::new()
             }
-            Event::Alias(..) => String::new(),
-            Event::Scalar(text, ..) => text.into_owned(),
+            Event::Alias { .. } => String::new(),
+            Event::Scalar { value: text, .. } => text.into_owned(),
             _ => continue,
         };
 

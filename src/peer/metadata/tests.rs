@@ -175,7 +175,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
         (
             (
                 cid(&(random(n * 31) % 400).to_string()),
-                Some(record).filter(|_| n % 10 > 0),
+                (n % 10 > 0).then_some(record),
             ),
             stamp,
         )

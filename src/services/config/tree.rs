@@ -97,8 +97,9 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
     let mut root = None;
     while let Some((event, span)) = reader.next()? {
         match event {
-            Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd => {}
-            Event::StreamEnd => break,
+            Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. } => {
+            }
+            Event::StreamEnd { .. } => break,
             event if root.is_none() => root = Some(reader.node(event, span, 0)?),
             _ => {
                 return Err(parse_error(
@@ -172,12 +173,12 @@ impl<'a> TreeReader<'a> {
         }
 
         match event {
-            Event::Scalar(_, _, _, Some(_))
-            | Event::SequenceStart(_, _, Some(_))
-            | Event::MappingStart(_, _, Some(_)) => {
+            Event::Scalar { tag: Some(_), .. }
+            | Event::SequenceStart { tag: Some(_), .. }
+            | Event::MappingStart { tag: Some(_), .. } => {
                 Err(parse_error(&span, "YAML tags (`!…`) are not supported"))
             }
-            Event::Scalar(text, ..) => {
+            Event::Scalar { value: text, .. } => {
                 // The parser returns '~' for a missing value.
                 let text = if bytes(&span).is_empty() {
                     String::new()
@@ -190,8 +191,8 @@ impl<'a> TreeReader<'a> {
                     content: Content::Scalar(text),
                 })
             }
-            Event::SequenceStart(style, ..) => self.list(style, span, depth),
-            Event::MappingStart(style, ..) => self.map(style, span, depth),
+            Event::SequenceStart { style, .. } => self.list(style, span, depth),
+            Event::MappingStart { style, .. } => self.map(style, span, depth),
             _ => Err(parse_error(
                 &span,
                 "YAML references (`*…`) are not supported",
@@ -209,7 +210,7 @@ impl<'a> TreeReader<'a> {
         let mut items = Vec::new();
         let end = loop {
             match self.expect_next()? {
-                (Event::SequenceEnd, end) => break end,
+                (Event::SequenceEnd { .. }, end) => break end,
                 (event, span) => items.push(self.node(event, span, depth + 1)?),
             }
         };
@@ -236,8 +237,8 @@ impl<'a> TreeReader<'a> {
         let mut entries: Vec<Entry> = Vec::new();
         let end = loop {
             let (key, key_span) = match self.expect_next()? {
-                (Event::MappingEnd, end) => break end,
-                (Event::Scalar(key, ..), span) => (key.into_owned(), span),
+                (Event::MappingEnd { .. }, end) => break end,
+                (Event::Scalar { value: key, .. }, span) => (key.into_owned(), span),
                 (_, span) => return Err(parse_error(&span, "a name must be one word")),
             };
             if let Some(first) = entries.iter().find(|entry| entry.key == key) {
@@ -287,7 +288,7 @@ fn extent(start: &Span, end: &Span, style: StructureStyle, last: Option<usize>) 
     let from = bytes(start).start;
     let to = match style {
         StructureStyle::Flow => bytes(end).end,
-        StructureStyle::Block => last.unwrap_or(from),
+        _ => last.unwrap_or(from),
     };
     from..to.max(from)
 }

@@ -331,7 +331,7 @@ impl RedbKv {
     ) -> Result<impl Iterator<Item = Result<KvPair, StoreError>>, StoreError> {
         let rows = self
             .current(table)?
-            .map(|rows| rows.range::<&[u8]>(range))
+            .map(|rows| rows.range_owned(range))
             .transpose()
             .map_err(redb_error)?;
         let rows = rows.into_iter().flatten();

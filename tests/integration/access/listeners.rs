@@ -30,7 +30,7 @@ async fn clients_verify_the_certificate_and_send_their_token() {
             .contains("key.pem")
     );
 
-    fs::write(&key, generated.key_pair.serialize_pem()).unwrap();
+    fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
     let daemon = start(folder.path(), &env);
     let admin = token(&daemon, "admin");
     let url = format!("https://localhost:{}", daemon.api_port());

@@ -86,7 +86,7 @@ fn a_download_keeps_what_a_limited_gateway_has_admitted() {
         let running = AtomicUsize::new(0);
         let url = proxy(&origin, move |request| {
             if running
-                .fetch_update(SeqCst, SeqCst, |count| (count < 3).then_some(count + 1))
+                .try_update(SeqCst, SeqCst, |count| (count < 3).then_some(count + 1))
                 .is_err()
             {
                 return Action::Answer(status);

@@ -56,8 +56,8 @@ fn a_sent_program_runs_once_for_each_matching_file() {
 const JOB: &str = "over: in
 params: {size: 200, tone: light}
 stages:
-  - {kind: copy, retries: 1, retry_delay: 10ms}
-  - {name: count, kind: total, over: input, reduce: true}
+  - {kind: copy, retries: '1', retry_delay: 10ms}
+  - {name: count, kind: total, over: input, reduce: 'true'}
   - kind: params
     over: copy
     with: {sum: count/total, script: program.sh}

@@ -51,7 +51,9 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
         return Err(failure("the job file is not UTF-8 text".into()));
     }
 
-    let mut job: Job = serde_saphyr::from_str(&text).map_err(|error| {
+    // Templates put numbers and booleans in quotes.
+    let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+    let mut job: Job = serde_saphyr::from_str_with_options(&text, options).map_err(|error| {
         let message = error.to_string();
         let first_line = message.lines().next().unwrap_or_default();
         failure(printable(first_line.trim_start_matches("error: ")))

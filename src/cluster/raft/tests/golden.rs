@@ -148,14 +148,14 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
     );
     lines.message(
         "ask-vote",
-        RaftRequest::Vote(VoteRequest::new(vote, Some(log_id(9)))),
+        RaftRequest::Vote(VoteRequest::new(vote, Some(log_id(9))).into()),
     );
     let handed_over = VoteRequest {
         vote,
         last_log_id: None,
-        leadership_transfer: true,
+        leadership_transfer_from: Some(vote),
     };
-    lines.message("ask-pre-vote", RaftRequest::PreVote(handed_over));
+    lines.message("ask-pre-vote", RaftRequest::PreVote(handed_over.into()));
     lines.message(
         "ask-transfer",
         RaftRequest::Transfer(TransferLeaderRequest::new(vote, node(2).0, Some(log_id(9)))),
@@ -246,7 +246,6 @@ fn the_bytes_are_those_of_openraft() {
         last_log_id: Some(log_id(300)),
         last_membership: stored,
     });
-    same(&VoteRequest::<TypeConfig>::new(vote, Some(log_id(9))));
     same(&VoteResponse::<TypeConfig>::new(
         vote,
         Some(log_id(9)),

@@ -7,7 +7,7 @@ use openraft::{
     EntryPayload,
     errors::RPCError,
     network::{RPCOption, RaftNetworkFactory, RaftNetworkV2},
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult, StreamAppendError},
     testing::blank_ent,
 };
 use tokio::{io, sync::mpsc, time::timeout};
@@ -22,6 +22,7 @@ use crate::{
         types::{EntryOf, LoggedEntry, MasterNode, TypeConfig, VoteOf},
         wire::{Hello, MAX_FRAME_BYTES, PIPELINE, RaftRequest, RaftResponse},
     },
+    cluster::state::{Command, Request},
 };
 
 /// A link whose streams the test answers.
@@ -60,7 +61,7 @@ fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
 async fn beat(
     client: &mut impl RaftNetworkV2<TypeConfig>,
     limit: Duration,
-) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+) -> Option<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> {
     let beating = async {
         let input = Box::pin(futures::stream::once(async { heartbeat() }));
         let mut answers = client.stream_append(input, RPCOption::new(limit)).await?;
@@ -135,6 +136,36 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     }
     assert!(beat(&mut client, soon).await.is_none());
     assert_eq!(link.opened.load(Ordering::SeqCst), 2);
+}
+
+/// Otherwise a master whose responses are late would get no heartbeats, and start an election.
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_without_a_response_ends_at_its_time_limit() {
+    let (far, _streams) = mpsc::channel(4);
+    let link = Arc::new(TestLink {
+        opened: AtomicUsize::new(0),
+        far,
+    });
+    let mut factory = NetworkFactory {
+        node: node(1),
+        link: link.clone(),
+        appended: tokio::sync::watch::channel(0).1,
+        purging: Arc::default(),
+        authorise: Arc::new(masters(9, 1)),
+        response_timeout: PATIENCE,
+        round_trips: Default::default(),
+    };
+    let mut client = factory
+        .new_heartbeat_client(node(2).0, &MasterNode::from(info(2)))
+        .await;
+
+    let began = time::timer_now();
+    for _ in 0..3 {
+        let limit = RPCOption::new(Duration::from_secs(1));
+        assert!(client.append_entries(heartbeat(), limit).await.is_err());
+    }
+    assert_eq!((time::timer_now() - began).as_secs(), 3);
+    assert_eq!(link.opened.load(Ordering::SeqCst), 1);
 }
 
 /// openraft repeats a failed append at once, and waits for its backoff only when the requests are
@@ -329,4 +360,29 @@ async fn unauthenticated_streams_do_not_block_masters() {
     );
     drop(silent);
     assert!(tasks.shutdown(PATIENCE).await);
+}
+
+/// They would keep the repo locked, so that a program could not start its node again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_task_outlasts_the_shutdown_of_a_leader_with_a_slow_follower() {
+    let mut masters = masters::Masters::timed(3, SnapshotPolicy::default(), STEADY).await;
+    let leader = masters.leader(&[1, 2, 3]).await;
+    let slow = leader % 3 + 1;
+    masters.stop(slow).await;
+    masters.network.slow_down(peer(slow));
+    masters.start(slow).await;
+
+    for _ in 0..20 {
+        let payload = vec![0; 60_000];
+        let noop = Request::once(Command::Noop { payload });
+        masters.raft(leader).propose(vec![noop]).await.unwrap();
+    }
+
+    let background = masters.raft(leader).inner.background.clone();
+    assert!(background.count() > 0);
+    masters.stop(leader).await;
+    assert_eq!(background.count(), 0);
+
+    masters.start(leader).await;
+    masters.end().await;
 }

@@ -1,5 +1,10 @@
 //! Builds the libp2p swarm: connection limits, and the protocols of its `NetworkBehaviour`.
 
+#![expect(
+    unreachable_code,
+    reason = "libp2p's derive passes on the events of protocols that have none"
+)]
+
 mod boxed;
 pub(super) mod forward;
 mod identify;

@@ -86,10 +86,11 @@ async fn streams_work_over_websocket() {
 #[tokio::test]
 async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
     let made = || rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
-    let read = |chain: &rcgen::CertifiedKey, key: &rcgen::CertifiedKey| {
+    let read = |chain: &rcgen::CertifiedKey<rcgen::KeyPair>,
+                key: &rcgen::CertifiedKey<rcgen::KeyPair>| {
         WebSocketCertificate::from_pem(
             chain.cert.pem().as_bytes(),
-            key.key_pair.serialize_pem().as_bytes(),
+            key.signing_key.serialize_pem().as_bytes(),
         )
     };
     let own = made();

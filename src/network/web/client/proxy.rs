@@ -24,11 +24,11 @@ impl EnvironmentProxy {
     }
 
     fn new(proxy: &str, exceptions: &str) -> Self {
+        let builder = |proxy: &str| Matcher::builder().https(proxy).no(exceptions);
+
         // A proxy that cannot be used must fail its requests, and not let them go out directly.
-        let probe = Uri::from_static("https://host.invalid");
-        let is_valid = Matcher::builder().https(proxy).build().intercept(&probe);
-        let proxy = is_valid.map_or("https://invalid", |_| proxy);
-        EnvironmentProxy(Matcher::builder().https(proxy).no(exceptions).build())
+        let refusing = |_| builder("https://invalid").build_lossy();
+        EnvironmentProxy(builder(proxy).build_strict().unwrap_or_else(refusing))
     }
 
     /// The proxy for a URL; `None` if it is reached directly.

@@ -184,7 +184,7 @@ fn modes_and_times_are_in_their_header_fields() {
 
 #[test]
 fn devices_and_hard_links_are_refused() {
-    for kind in [b'1', b'3', b'4', b'6', b'7', b'S'] {
+    for kind in *b"13467S" {
         let refused = header(b"root/x", EntryType::new(kind), 0, b"", PLAIN);
         let mut bytes = refused.as_bytes().to_vec();
         bytes.extend_from_slice(&[0; 1024]);

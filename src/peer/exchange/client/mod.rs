@@ -589,7 +589,7 @@ impl BitswapClient {
         at: Instant,
         now: Instant,
     ) -> Vec<bool> {
-        let mut answered: SmallVec<[peer::BlockRequest; 8]> = SmallVec::new();
+        let mut answered: SmallVec<peer::BlockRequest, 8> = SmallVec::new();
         let mut bytes = 0;
         let mut touched: HashSet<SessionId> = HashSet::new();
         let mut still_wanted = Vec::with_capacity(blocks.len());

@@ -10,25 +10,25 @@ use crate::base::PeerId;
 /// A wanted block.
 #[derive(Debug)]
 pub(super) struct Want {
-    pub(super) sessions: SmallVec<[SessionId; 1]>,
+    pub(super) sessions: SmallVec<SessionId, 1>,
     /// Set with its first wantlist entry, so that peers answer in the order of the requests.
     pub(super) priority: Option<i32>,
     /// Peers with a pending request for the block.
-    pub(super) requests: SmallVec<[PeerId; 2]>,
+    pub(super) requests: SmallVec<PeerId, 2>,
     /// Peers that got a wantlist entry for it.
-    pub(super) sent_to: SmallVec<[PeerId; 4]>,
+    pub(super) sent_to: SmallVec<PeerId, 4>,
     /// Peers that sent HAVE.
-    pub(super) have: SmallVec<[PeerId; 2]>,
+    pub(super) have: SmallVec<PeerId, 2>,
     /// Peers that sent DONT_HAVE.
-    pub(super) refused: SmallVec<[PeerId; 4]>,
+    pub(super) refused: SmallVec<PeerId, 4>,
     /// Whether earlier DONT_HAVEs for the block have expired.
     pub(super) refused_before: bool,
     /// Peers that skipped the request and sent other blocks.
-    pub(super) skipped: SmallVec<[PeerId; 2]>,
+    pub(super) skipped: SmallVec<PeerId, 2>,
     /// Timed-out requests, by peer.
-    pub(super) timeouts: SmallVec<[(PeerId, u8); 2]>,
+    pub(super) timeouts: SmallVec<(PeerId, u8), 2>,
     /// Peers whose block is too large; they get no further requests for it.
-    pub(super) oversized_at: SmallVec<[PeerId; 1]>,
+    pub(super) oversized_at: SmallVec<PeerId, 1>,
     /// When the block was first wanted.
     pub(super) since: Instant,
     pub(super) shared: SharedWant,

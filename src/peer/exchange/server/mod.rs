@@ -170,7 +170,7 @@ pub struct BitswapServer {
     /// Peers with queued responses.
     active: HashSet<PeerId>,
     /// Peers that want a missing block, and their CID for it: it may be stored under another CID.
-    waiting: HashMap<Multihash, SmallVec<[(PeerId, Cid); 1]>>,
+    waiting: HashMap<Multihash, SmallVec<(PeerId, Cid), 1>>,
     outstanding: usize,
     /// The virtual time of fair queueing, at which new and idle peers start.
     clock: u64,

@@ -398,7 +398,7 @@ async fn a_provider_in_the_dht_is_asked_at_its_https_address() {
 
 fn certificate(file: &Path) -> Tls {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    std::fs::write(file, made.cert.pem() + &made.key_pair.serialize_pem()).unwrap();
+    std::fs::write(file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
     Tls::load(file, file).unwrap()
 }
 

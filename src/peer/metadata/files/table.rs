@@ -58,7 +58,7 @@ fn header(text: &[u8]) -> Option<(u8, StringRecord)> {
     };
     let names_cid = |cell: &str| Part::named(cell.trim().trim_matches('"')) == Some(Part::Cid);
 
-    let mut readings = [b',', b';', b'\t'].into_iter().filter_map(read);
+    let mut readings = b",;\t".iter().copied().filter_map(read);
     readings
         .find(|(_, cells)| cells.iter().any(names_cid))
         .filter(|_| !matches!(text, [b'\r' | b'\n', ..]))

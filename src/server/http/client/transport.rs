@@ -509,7 +509,7 @@ mod tests {
         let tasks = Tasks::new();
         let connections = tasks.clone();
         tasks.spawn("server", async move {
-            for number in 1.. {
+            for number in 1..=usize::MAX {
                 connections.spawn(
                     "connection",
                     answer(listener.accept().await.unwrap().0, number),
