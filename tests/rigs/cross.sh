@@ -2,7 +2,7 @@
 # Compiles for another platform, below target/cross.
 #   tests/rigs/cross.sh macos      only checks: linking needs Apple's SDK. Installs Zig for the C code of dependencies
 #   tests/rigs/cross.sh aarch64    a development build. Needs Debian's gcc-aarch64-linux-gnu and libc6-dev-arm64-cross
-# Unless rustup has added the target, it compiles the standard library, whose source micromamba installs.
+# rustup adds the target's standard library if it is missing.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -10,23 +10,16 @@ TOOLS=$TARGET/ci-tools
 
 # compile TRIPLE COMMAND…
 compile() {
-  local triple=$1 version source
+  local triple=$1
   shift
-  if [ ! -d "$(rustc --print target-libdir --target "$triple")" ]; then
-    version=$(rustc --version | cut -d' ' -f2)
-    source=$TOOLS/rust-src-$version
-    [ -d "$source/lib" ] || micromamba create -y -q -p "$source" --no-deps -c conda-forge "rust-src=$version"
-    # The second variable saves copying the source into the user's toolchain.
-    export RUSTC_BOOTSTRAP=1 __CARGO_TESTS_ONLY_SRC_ROOT=$source/lib/rustlib/src/rust/library
-    set -- "$@" -Zbuild-std=std
-  fi
+  [ -d "$(rustc --print target-libdir --target "$triple")" ] || rustup target add "$triple"
   "$@" --locked --target "$triple" --target-dir "$TARGET/cross"
 }
 
 case ${1:-} in
 macos)
   [ -x "$TOOLS/zig/bin/pip" ] || python3 -m venv "$TOOLS/zig"
-  "$TOOLS/zig/bin/pip" install -q --disable-pip-version-check -c deploy/wheel/requirements.txt ziglang cargo-zigbuild==0.24.1
+  "$TOOLS/zig/bin/pip" install -q --disable-pip-version-check -c deploy/wheel/requirements.txt ziglang cargo-zigbuild==0.25.1
   PATH=$TOOLS/zig/bin:$PATH compile aarch64-apple-darwin cargo-zigbuild check
   ;;
 aarch64)

@@ -36,6 +36,11 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
+# Each library is in a folder of its own, and may depend on the others.
+while IFS='=' read -r _ library; do
+  [ -z "$library" ] || flags+=(-L "dependency=${library%/*}")
+done <<<"${INSPECT_LIBRARIES:-}"
+
 if [[ " ${flags[*]} " != *" --crate-type lib "* || $CARGO_CRATE_NAME = test_support ]]; then
   [ "$INSPECT" != clippy ] || exec clippy-driver "${flags[@]}" --emit=dep-info,metadata --out-dir "$out" -D warnings
 elif [[ $INSPECT = docs && $CARGO_CRATE_NAME != simulation ]]; then

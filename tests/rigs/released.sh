@@ -12,14 +12,22 @@ TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 HOME_OF_OLD=$TARGET/released/$RELEASE
 SOURCE=$HOME_OF_OLD/source
 
-# formats LOCKFILE: the crates that decide what is sent and stored, with their versions.
-formats() { grep -A1 -E '^name = "(libp2p.*|openraft.*|ciborium|redb|sled)"' "$1" | grep -v '^--' | paste - - | sort; }
+# The crates that decide what the release sends and stores, a line each: NAME VERSION.
+formats() {
+  git show "$RELEASE:Cargo.lock" | grep -A1 -E '^name = "(libp2p.*|openraft.*|ciborium|redb|sled)"' | grep -v '^--' | cut -d'"' -f2 | paste - -
+}
 
-# Gives the release today's list of dependencies, so that cargo selects the same features and compiles none of them again.
+# The versions that the release asks for, a line each: NAME REQUIREMENT.
+requirements() { git show "$RELEASE:Cargo.toml" | sed -nE '/^\[dependencies\]/,$s/^([a-z0-9_-]+) = (\{ version = )?"([=0-9][^"]*)".*/\1 \3/p'; }
+
+# Gives the release today's compiler and list of dependencies, so that cargo selects the same features and compiles few of
+# them again. It keeps its own version of a crate that has changed incompatibly since, or that decides a format.
 share_dependencies() {
+  local name version
   {
     git show "$RELEASE:Cargo.toml" | sed '/^\[dependencies\]/q'
     echo 'libp2p-connection-limits = "0.7"'
+    echo 'sha3 = { version = "0.11", default-features = false }'
     echo 'parquet = { workspace = true, optional = true }'
     sed '1,/^\[dependencies\]/d' tests/support/Cargo.toml
     sed -n '/^\[workspace.dependencies\]/,$p' Cargo.toml | grep -vE '^(package\.)?(ipfs-kit-|test-support)'
@@ -31,8 +39,18 @@ share_dependencies() {
     echo 'fn main() { println!("cargo:rustc-env=OUT_DIR={}/proto", env!("CARGO_MANIFEST_DIR")); }' >"$SOURCE/build.rs"
     sed -i 's/"identify",/"kad", &/' "$SOURCE/Cargo.toml"
   fi
-  cp Cargo.lock "$SOURCE/"
+
+  while read -r name version; do
+    sed -i -E "s/^($name = (\{ version = )?)\"[^\"]*\"/\1\"$version\"/" "$SOURCE/Cargo.toml"
+  done < <(requirements)
+  cp Cargo.lock rust-toolchain.toml "$SOURCE/"
   (cd "$SOURCE" && cargo update -q --workspace)
+
+  # Backwards, since openraft-rt needs a matching openraft-macros.
+  while read -r name version; do
+    grep -A1 -Fx "name = \"$name\"" "$SOURCE/Cargo.lock" | grep -qFx "version = \"$version\"" ||
+      (cd "$SOURCE" && cargo update -q "$name" --precise "$version")
+  done < <(formats | tac)
 }
 
 if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
@@ -43,8 +61,7 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
     rm -rf "$HOME_OF_OLD"
     mkdir -p "$SOURCE"
     git archive "$RELEASE" | tar -x -C "$SOURCE"
-    # After an upgrade of one of these crates, the release is built with its own.
-    [ -n "$(comm -23 <(formats "$SOURCE/Cargo.lock") <(formats Cargo.lock))" ] || share_dependencies
+    share_dependencies
     tests/rigs/share_build.sh "$HOME_OF_OLD/target"
   fi
   [ "${2:-}" != source ] || exit 0

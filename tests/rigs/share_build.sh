@@ -6,8 +6,13 @@ set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 BUILT=${CARGO_TARGET_DIR:-target}/debug
 mkdir -p "$1/debug"
-[ -d "$BUILT/.fingerprint" ] || exit 0
+[ -d "$BUILT/build" ] || exit 0
 cd "$BUILT"
-find .fingerprint build -mindepth 1 -maxdepth 1 ! -name 'ipfs-kit-*' ! -name 'test-support-*' -print0 | xargs -0 cp -a --parents -t "$1/debug"
+
+# files TEST…: those of the dependencies.
+files() { find build \( -path 'build/ipfs-kit*' -o -path build/simulation -o -path build/test-support \) -prune -o -type f "$@" -print0; }
+
 # Cargo replaces libraries and never writes into them, so hard links are safe.
-find deps -maxdepth 1 -type f -regex '.*\.\(rlib\|rmeta\|so\|d\)' ! -name '*ipfs_kit*' ! -name '*test_support-*' -print0 | xargs -0 cp -al --parents -t "$1/debug"
+LIBRARY='.*\.\(rlib\|rmeta\|so\)'
+files -regex "$LIBRARY" | xargs -0r cp -al --parents -t "$1/debug"
+files ! -regex "$LIBRARY" | xargs -0r cp -a --parents -t "$1/debug"
