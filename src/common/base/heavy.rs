@@ -88,6 +88,19 @@ pub fn is_abandoned() -> bool {
         .unwrap_or(false)
 }
 
+/// Waits for `work` on a blocking thread. `None` as soon as the work of that thread
+/// [is abandoned](is_abandoned): a timer in `work` would panic if it outlived the runtime.
+pub fn wait_unless_abandoned<F: Future>(runtime: &Handle, work: F) -> Option<F::Output> {
+    let abandoned = ABANDONED.try_with(Clone::clone).unwrap_or_default();
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            () = abandoned.cancelled() => None,
+            output = work => Some(output),
+        }
+    })
+}
+
 /// A time slice: the work that a future has done since it last returned `Pending`.
 #[derive(Clone, Copy, Default)]
 struct Turn {

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::runtime::Handle;
 
 use super::{MarkWalk, check_caller};
 use crate::{
-    base::{Cid, Kind, spawn_blocking},
+    base::{Cid, Kind, heavy},
     content::{
         Content, ContentError,
         block_source::BlockSource,
@@ -27,16 +27,17 @@ impl Content {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let content = self.offline();
         let runtime = Handle::current();
-        let (caller, _waiting) = oneshot::channel::<()>();
 
         let choose = move || {
             let _lock = lock;
             let mut collection = content.repo.blocks().collect()?;
             let walk = MarkWalk::lenient(&content, collection.marker(), runtime);
-            walk.mark_roots(&content, || check_caller(&caller), |_, _| ())?;
+            walk.mark_roots(&content, check_caller, |_, _| ())?;
             Ok(collection.coldest(bytes, PAGE_SIZE)?)
         };
-        spawn_blocking(choose).await.map_err(ContentError::joined)?
+        heavy::blocking(choose)
+            .await
+            .map_err(ContentError::joined)?
     }
 
     /// The stored blocks of these pins.

@@ -3,7 +3,7 @@
 //! [`crate::dag::links`] omits a payload, so a pin is complete without it. A user who has stored
 //! the payload still expects the pin to keep it.
 
-use super::MarkWalk;
+use super::{MarkWalk, wait_for};
 use crate::{
     base::Cid,
     content::ContentError,
@@ -39,10 +39,10 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
 
     fn links_with_payload(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
         if cid.codec() != DAG_JOSE.code() {
-            return self.runtime.block_on(self.source.links(cid));
+            return wait_for(&self.runtime, self.source.links(cid))?;
         }
 
-        let bytes = self.runtime.block_on(self.source.get(cid))?;
+        let bytes = wait_for(&self.runtime, self.source.get(cid))??;
         match codec::decode(DAG_JOSE, &bytes)?.step("link") {
             Some(Ipld::Link(payload)) => Ok(vec![**payload]),
             _ => Ok(Vec::new()),

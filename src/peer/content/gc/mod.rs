@@ -29,7 +29,6 @@ use tokio::{
     sync::{
         Mutex, OwnedMutexGuard, RwLock, RwLockReadGuard,
         mpsc::{self, error::TrySendError},
-        oneshot,
     },
 };
 
@@ -45,7 +44,7 @@ use super::{
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},
 };
 use crate::{
-    base::{Cid, Codec, Kind, OrderBy, cid::Multihash, time, units::plural},
+    base::{Cid, Codec, Kind, OrderBy, cid::Multihash, heavy, time, units::plural},
     dag::{self, outline::Fingerprint},
     store::{
         Pin, PinKind, StoreError,
@@ -120,7 +119,7 @@ impl Content {
                 keeps_forgotten,
                 _lock: lock,
             };
-            crate::base::spawn_blocking(move || run.execute())
+            heavy::blocking(move || run.execute())
                 .await
                 .map_err(ContentError::joined)?
         })
@@ -167,12 +166,9 @@ impl Content {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let content = self.offline();
         let runtime = Handle::current();
-        // Closed when the caller drops this future.
-        let (caller, _waiting) = oneshot::channel::<()>();
 
         let remove = move || {
             let _lock = lock;
-            let check_cancelled = || check_caller(&caller);
             let blocks = content.repo.blocks();
             let mut collection = blocks.collect()?;
 
@@ -180,7 +176,7 @@ impl Content {
             let mut kept: HashMap<Multihash, String> = HashMap::new();
             MarkWalk::strict(&content, collection.marker(), runtime.clone()).mark_roots(
                 &content,
-                check_cancelled,
+                check_caller,
                 |marker, marked| match marked {
                     Marked::Pin(pin) if requested.contains(pin.cid.hash()) => {
                         let PinEntry { cid, kind, .. } = pin.into();
@@ -212,7 +208,7 @@ impl Content {
                     kept.insert(*cid.hash(), reason.clone());
                 }
             }
-            check_cancelled()?;
+            check_caller()?;
 
             let removed: HashSet<Multihash> = {
                 let _exclusive = content.sweep_lock.blocking_write();
@@ -240,19 +236,25 @@ impl Content {
             Ok(kept)
         };
 
-        crate::base::spawn_blocking(remove)
+        heavy::blocking(remove)
             .await
             .map_err(ContentError::joined)?
     }
 }
 
-/// Fails once the caller has dropped its future, and with it the receiver of `caller`.
-fn check_caller(caller: &oneshot::Sender<()>) -> Result<(), ContentError> {
-    if caller.is_closed() {
+/// Fails once the caller has dropped its future.
+fn check_caller() -> Result<(), ContentError> {
+    if heavy::is_abandoned() {
         Err(stream_closed(()))
     } else {
         Ok(())
     }
+}
+
+/// Waits for what may take long, such as the leader or a tier, and fails once the caller has
+/// dropped its future.
+fn wait_for<F: Future>(runtime: &Handle, work: F) -> Result<F::Output, ContentError> {
+    heavy::wait_unless_abandoned(runtime, work).ok_or_else(|| stream_closed(()))
 }
 
 /// Progress of marking.
@@ -476,7 +478,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                         self.mark_payload(cid, &check_cancelled)?;
                     }
 
-                    let read = self.runtime.block_on(self.source.get(&cid));
+                    let read = wait_for(&self.runtime, self.source.get(&cid))?;
                     match read.and_then(|bytes| Ok(dag::links(&cid, &bytes)?)) {
                         Ok(links) => {
                             for link in &links {
@@ -559,7 +561,8 @@ impl CollectionRun {
     /// The unmarked blocks below all spare roots. A failure to read them stops no collection.
     fn spare_garbage(&self, marker: &Marker) -> SpareBlocks {
         let walking = SpareBlocks::all(&self.content, marker, || self.check_cancelled());
-        self.runtime.block_on(walking).unwrap_or_else(|error| {
+        let walked = wait_for(&self.runtime, walking).flatten();
+        walked.unwrap_or_else(|error| {
             debug!(%error, "failed to walk the spare blocks");
             SpareBlocks::default()
         })
@@ -573,7 +576,7 @@ impl CollectionRun {
             return Ok(());
         }
 
-        self.runtime.block_on(async {
+        wait_for(&self.runtime, async {
             let mut pages = pins.roots(BlockClass::User);
             while let Some(page) = pages.next().await? {
                 let roots = page.iter().map(|row| row.root);
@@ -584,7 +587,7 @@ impl CollectionRun {
                 }
             }
             Ok(pins.save_lists().await?)
-        })
+        })?
     }
 
     /// On a member, asks which of the unreachable blocks may be removed. Also returns the error
@@ -641,13 +644,9 @@ impl CollectionRun {
         } else {
             TIDY_PERCENT
         };
-        // On the runtime, so that dropping the stream cancels it.
-        let compacted = self.runtime.block_on(async {
-            tokio::select! {
-                done = blocks.compact(min_garbage_percent) => done,
-                () = self.sender.closed() => Ok(Default::default()),
-            }
-        })?;
+        // The lists are pruned also if the caller leaves during the compaction.
+        let compacting = blocks.compact(min_garbage_percent);
+        let compacted = wait_for(&self.runtime, compacting).unwrap_or(Ok(Default::default()))?;
         info!(
             removed,
             disk_bytes = compacted.removed_bytes,
@@ -668,19 +667,14 @@ impl CollectionRun {
             );
             return Ok(());
         }
-        self.runtime.block_on(async {
-            tokio::select! {
-                done = archive.reclaim() => Ok(done?),
-                () = self.sender.closed() => Ok(()),
-            }
-        })
+        Ok(wait_for(&self.runtime, archive.reclaim())??)
     }
 
     fn check_cancelled(&self) -> Result<(), ContentError> {
         if self.sender.is_closed() {
             Err(stream_closed(()))
         } else {
-            Ok(())
+            check_caller()
         }
     }
 

@@ -12,7 +12,7 @@ use std::{
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 
-use super::MarkWalk;
+use super::{MarkWalk, wait_for};
 use crate::{
     base::{Cid, Kind},
     content::{Content, ContentError, links::is_invalid_block},
@@ -99,7 +99,7 @@ impl<'a> Clearance<'a> {
         let asking = self.needs.needed(asked);
         let mut unanswered = None;
 
-        match self.runtime.block_on(asking) {
+        match wait_for(self.runtime, asking)? {
             Ok(needed) if needed.is_empty() => {}
             Ok(needed) => {
                 let needed = HashSet::from_iter(needed);
@@ -163,7 +163,7 @@ impl<'a> Clearance<'a> {
     /// The links of a stored block; none if it is damaged or malformed.
     pub fn links(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
         let source = self.content.source(*cid).offline();
-        match self.runtime.block_on(source.links(cid)) {
+        match wait_for(self.runtime, source.links(cid))? {
             Err(ContentError::NotFoundOffline { .. }) => Ok(Vec::new()),
             Err(error) if is_invalid_block(&error) => Ok(Vec::new()),
             links => links,

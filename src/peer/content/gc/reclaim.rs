@@ -7,14 +7,15 @@ use std::{
     time::Duration,
 };
 
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::runtime::Handle;
 
 use super::{
     Clearance, MarkWalk, NEAR_LIMIT_PERCENT, check_caller,
     spare::{Fate, SpareBlock, SpareBlocks},
+    wait_for,
 };
 use crate::{
-    base::{Cid, Codec, spawn_blocking, time},
+    base::{Cid, Codec, heavy, time},
     content::{CidSet, Content, ContentError, by_hash},
     dag::outline::Fingerprint,
     store::{
@@ -84,14 +85,12 @@ impl Content {
         run: impl FnOnce(&Sweep) -> Result<T, ContentError> + Send + 'static,
     ) -> Result<T, ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
-        let (caller, _waiting) = oneshot::channel();
         let sweep = Sweep {
             content: self.offline(),
             runtime: Handle::current(),
-            caller,
         };
 
-        let running = spawn_blocking(move || {
+        let running = heavy::blocking(move || {
             let _lock = lock;
             run(&sweep)
         });
@@ -170,8 +169,6 @@ impl Content {
 pub(super) struct Sweep {
     pub content: Content,
     pub runtime: Handle,
-    /// Closed when the caller drops its future.
-    caller: oneshot::Sender<()>,
 }
 
 impl Sweep {
@@ -185,7 +182,7 @@ impl Sweep {
         // it gets the blocks that it shares.
         let mut walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         let partial_holds =
-            walk.mark_complete_holds(&self.content, || self.check_cancelled(), &mut |_, _| ())?;
+            walk.mark_complete_holds(&self.content, check_caller, &mut |_, _| ())?;
         drop(walk);
         let holds_lack_blocks = collection.marker().lacks_leaves;
         let mut spare = self.walk(&mut collection, due.rows.iter().rev().map(|row| row.root))?;
@@ -248,10 +245,8 @@ impl Sweep {
         collection: &mut Collection,
         roots: impl IntoIterator<Item = Cid>,
     ) -> Result<SpareBlocks, ContentError> {
-        let check_cancelled = || self.check_cancelled();
-        let walking =
-            SpareBlocks::below(&self.content, collection.marker(), roots, check_cancelled);
-        self.runtime.block_on(walking)
+        let walking = SpareBlocks::below(&self.content, collection.marker(), roots, check_caller);
+        wait_for(&self.runtime, walking)?
     }
 
     /// Marks partial holds, and lets their blocks wait. Returns whether there are any.
@@ -262,7 +257,7 @@ impl Sweep {
         spare: &mut SpareBlocks,
     ) -> Result<bool, ContentError> {
         self.lenient_walk(collection)
-            .mark_partial_holds(holds, || self.check_cancelled())?;
+            .mark_partial_holds(holds, check_caller)?;
         Ok(spare.change_fate(Fate::Waits, |block| collection.marker().keeps(&block.cid)))
     }
 
@@ -298,7 +293,7 @@ impl Sweep {
         class: BlockClass,
     ) -> Result<(), ContentError> {
         self.lenient_walk(collection)
-            .mark_class(&self.content, class, || self.check_cancelled())
+            .mark_class(&self.content, class, check_caller)
     }
 
     /// Marks all that unmarked blocks outside `spare` link to. Those blocks are the user's, such as
@@ -323,8 +318,7 @@ impl Sweep {
         collection: &mut Collection,
         roots: impl IntoIterator<Item = Cid>,
     ) -> Result<(), ContentError> {
-        self.lenient_walk(collection)
-            .mark_dags(roots, || self.check_cancelled())
+        self.lenient_walk(collection).mark_dags(roots, check_caller)
     }
 
     fn lenient_walk<'a>(&self, collection: &'a mut Collection) -> MarkWalk<&'a mut Marker> {
@@ -403,15 +397,11 @@ impl Sweep {
         let locking = async {
             tokio::time::timeout(SWEEP_LOCK_TIMEOUT, self.content.sweep_lock.write()).await
         };
-        let Ok(_exclusive) = self.runtime.block_on(locking) else {
+        let Ok(_exclusive) = wait_for(&self.runtime, locking)? else {
             return Ok(0);
         };
-        self.check_cancelled()?;
+        check_caller()?;
 
         Ok(collection.remove_these(&going)?.len())
-    }
-
-    pub fn check_cancelled(&self) -> Result<(), ContentError> {
-        check_caller(&self.caller)
     }
 }

@@ -1,9 +1,13 @@
 //! Tests of sweeps below spare roots, over an offline repo.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::BoxFuture};
+use futures::{FutureExt, StreamExt, future::BoxFuture};
 use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 use super::{ClusterNeeds, DueRoots, Reclaimed, Unknown};
 use crate::{
@@ -157,6 +161,61 @@ async fn a_block_that_arrives_during_a_sweep_stays_spare() {
             assert_eq!(reclaim(&content, &[root], u64::MAX).await.blocks, 2);
         }
         assert_eq!(reclaim(&content, &[chunk], u64::MAX).await.blocks, 1);
+    }
+}
+
+/// A leader that reports each question, and never answers.
+struct SilentLeader {
+    asked: Arc<Notify>,
+}
+
+impl ClusterNeeds for SilentLeader {
+    fn is_member(&self) -> bool {
+        true
+    }
+
+    fn is_traced(&self) -> bool {
+        true
+    }
+
+    fn needed(&self, _: Vec<Fingerprint>) -> BoxFuture<'_, Result<Vec<Fingerprint>, Unknown>> {
+        self.asked.notify_one();
+        Box::pin(async {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+            }
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_stops_waiting_for_the_leader_when_its_caller_leaves() {
+    let folder = tempfile::tempdir().unwrap();
+    let content = content(&folder).for_cluster();
+    let root = add(&content, &[1, 2]).await;
+    let asked = Arc::new(Notify::new());
+    content.set_cluster_needs(Box::new(SilentLeader {
+        asked: asked.clone(),
+    }));
+
+    let roots = [root];
+    let deletions = [
+        reclaim(&content, &roots, u64::MAX).map(drop).boxed_local(),
+        content.collect().count().map(drop).boxed_local(),
+        content
+            .remove_unless_kept(vec![root])
+            .map(drop)
+            .boxed_local(),
+    ];
+    for deletion in deletions {
+        tokio::select! {
+            () = deletion => panic!("the deletion ended without an answer"),
+            () = asked.notified() => {}
+        }
+
+        let ended = timeout(Duration::from_secs(30), content.collection_lock.lock()).await;
+        assert!(ended.is_ok(), "the deletion goes on");
+        assert!(content.has_all_blocks(&root).await.unwrap());
     }
 }
 

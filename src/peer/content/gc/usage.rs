@@ -1,7 +1,7 @@
 //! Measures the [classes](BlockClass) of the stored blocks, by the marks of a collection that
 //! removes nothing.
 
-use super::{MarkWalk, reclaim::Sweep, spare::SpareBlocks};
+use super::{MarkWalk, check_caller, reclaim::Sweep, spare::SpareBlocks, wait_for};
 use crate::{
     content::{Content, ContentError},
     store::{blocks::Collection, pins::BlockClass},
@@ -33,7 +33,7 @@ impl Sweep {
         let mut collection = blocks.collect()?;
 
         let walk = MarkWalk::lenient(&self.content, collection.marker(), self.runtime.clone());
-        walk.mark_roots(&self.content, || self.check_cancelled(), |_, _| ())?;
+        walk.mark_roots(&self.content, check_caller, |_, _| ())?;
         let with_owners = collection.marked_bytes();
         self.mark_class(&mut collection, BlockClass::Held)?;
         let held = collection.marked_bytes();
@@ -57,8 +57,7 @@ impl Sweep {
     }
 
     fn below_spare_roots(&self, collection: &mut Collection) -> Result<SpareBlocks, ContentError> {
-        let check_cancelled = || self.check_cancelled();
-        let walking = SpareBlocks::all(&self.content, collection.marker(), check_cancelled);
-        self.runtime.block_on(walking)
+        let walking = SpareBlocks::all(&self.content, collection.marker(), check_caller);
+        wait_for(&self.runtime, walking)?
     }
 }
