@@ -94,6 +94,10 @@ pub struct Net {
     inner: Arc<Inner>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Net {}
+impl std::panic::RefUnwindSafe for Net {}
+
 struct Inner {
     local_peer: PeerId,
     peers: Peers,

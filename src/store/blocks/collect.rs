@@ -44,6 +44,10 @@ pub struct AddGuard {
     generation: u64,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for AddGuard {}
+impl std::panic::RefUnwindSafe for AddGuard {}
+
 impl Drop for AddGuard {
     fn drop(&mut self) {
         self.core.generations().leave(self.generation);
@@ -216,6 +220,10 @@ pub struct Marker {
     /// Whether a raw block was missing. It has no links, so the walk does not report it.
     pub lacks_leaves: bool,
 }
+
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Marker {}
+impl std::panic::RefUnwindSafe for Marker {}
 
 impl Drop for Marker {
     fn drop(&mut self) {
@@ -452,6 +460,10 @@ pub struct Collection {
     young: YoungGenerations,
     marker: Marker,
 }
+
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Collection {}
+impl std::panic::RefUnwindSafe for Collection {}
 
 impl Drop for Collection {
     fn drop(&mut self) {

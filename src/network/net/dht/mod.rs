@@ -173,6 +173,10 @@ pub struct Dht {
     tasks: Tasks,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Dht {}
+impl std::panic::RefUnwindSafe for Dht {}
+
 impl Dht {
     pub(super) fn new(servers: &Servers, peers: Peers, filter: PeerFilter, tasks: Tasks) -> Self {
         Dht {

@@ -71,6 +71,10 @@ pub struct Discovery {
     tasks: Tasks,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Discovery {}
+impl std::panic::RefUnwindSafe for Discovery {}
+
 impl Discovery {
     /// Starts without any peer.
     pub(super) fn start(peers: Peers, dht: Dht, tasks: &Tasks) -> Self {

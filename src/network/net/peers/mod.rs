@@ -90,6 +90,10 @@ pub struct Peers {
     pub(super) backend: Option<Arc<dyn Backend>>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Peers {}
+impl std::panic::RefUnwindSafe for Peers {}
+
 impl Peers {
     /// Connects to an address given by the operator or the cluster, with or without `/p2p/…`; with
     /// it, the peer's identity must match. Returns at once when the peer is connected.

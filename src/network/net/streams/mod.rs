@@ -100,6 +100,10 @@ pub struct Streams {
     dialer: Dialer,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for Streams {}
+impl std::panic::RefUnwindSafe for Streams {}
+
 impl Streams {
     /// The handle and its `NetworkBehaviour`.
     pub(super) fn new(
