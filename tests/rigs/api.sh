@@ -39,13 +39,14 @@ mapfile -t libraries < <(cargo test --locked --no-run --test integration --messa
   map(select(.reason == "compiler-artifact") | {name: .target.name, features, file: .filenames[]})
   | map(select(.file | endswith(".rlib")))
   | group_by(.name)[] | max_by(.features | length) | "--extern=\(.name)=\(.file)"')
+for folder in "$TARGET"/debug/build/*/*/out; do libraries+=("-Ldependency=$folder"); done
+
 for release in "${@:?usage: api.sh COMMIT…}"; do
   IPFS_KIT_RELEASED= tests/rigs/released.sh "$release" source
   recorded "$release"
   python3 tests/rigs/api.py "$HERE/$release" "$HERE/today"
   for example in "$TARGET/released/$release"/source/examples/*.rs; do
-    rustc --edition 2024 -A deprecated --emit metadata --out-dir "$HERE" -L "dependency=$TARGET/debug/deps" \
-      "${libraries[@]}" "$example"
+    rustc --edition 2024 -A deprecated --emit metadata --out-dir "$HERE" "${libraries[@]}" "$example"
   done
 done
 echo "the API of each release is there, and its examples compile: $*"

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 # The version of the JSON. The crate rustdoc-types says what changes with the next one.
-FORMAT = 57
+FORMAT = 61
 # The keys whose numbers are ids of items.
 ID_KEYS = {"id", "items", "impls", "variants", "fields", "tuple"}
 
