@@ -69,7 +69,8 @@ deb() {
   # dpkg-gencontrol takes the version from a changelog. In Debian's order a tilde marks a pre-release.
   printf 'ipfs-kit (%s) stable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "${VERSION/-/\~}" \
     "$(sed -n 's/^Maintainer: //p' "$WORK/debian/control")" "$(date -Rud "@$SOURCE_DATE_EPOCH")" >"$WORK/debian/changelog"
-  (cd "$WORK" && dpkg-shlibdeps "$tree/usr/bin/ipfs-kit")
+  # Debian's libraries come first: those of a separately installed compiler belong to no package.
+  (cd "$WORK" && dpkg-shlibdeps "-l/lib/$(dpkg-architecture -qDEB_HOST_MULTIARCH)" "$tree/usr/bin/ipfs-kit")
   # Its answer for glibc also depends on this machine's.
   [ -z "$GLIBC" ] || sed -i "s/libc6 (>= [^)]*)/libc6 (>= $GLIBC)/" "$WORK/debian/substvars"
   (cd "$WORK" && dpkg-gencontrol "-P$tree")

@@ -9,7 +9,11 @@ TREE=$CONTEXT/rootfs
 
 rm -rf "$TREE"
 install -Ds "$BIN" "$TREE/usr/bin/ipfs-kit"
-ldd "$BIN" | grep -o '/[^ ]*' | while read -r library; do install -D "$library" "$TREE$library"; done
+
+# Takes the libraries from beside libc. The image's loader would not find those in the folder of a separately installed compiler.
+LIBC=$(ldd "$BIN" | grep -o '/[^ ]*/libc\.so[^ ]*')
+LD_LIBRARY_PATH=${LIBC%/*} ldd "$BIN" | grep -o '/[^ ]*' | while read -r library; do install -D "$library" "$TREE$library"; done
+
 for file in /usr/share/doc/{libc6,libgcc-s1}/copyright; do
   [ ! -e "$file" ] || install -Dm644 "$file" "$TREE$file"
 done
