@@ -54,7 +54,7 @@ def transfers(nodes, count):
     def write():
         connection = nodes[0].connection()
         while not stop.is_set():
-            post(connection, "/api/v1/tasks", {"kind": "noop", "direct": True})
+            post(connection, "/api/v2/tasks", {"kind": "noop", "direct": True})
             acknowledged.append(time.monotonic())
 
     writer = threading.Thread(target=write)
@@ -85,7 +85,7 @@ def pins(node, batch, count):
     cids = [cid(batch * 10**9 + n) for n in range(count)]
     connection, began = node.connection(), time.monotonic()
     for start in range(0, count, batch):
-        post(connection, "/api/v1/cluster/pins", {"cids": cids[start : start + batch]})
+        post(connection, "/api/v2/cluster/pins", {"cids": cids[start : start + batch]})
     return count / (time.monotonic() - began)
 
 
@@ -133,7 +133,7 @@ def killed(node, token, scratch):
         task = node.kit("task", "submit", "slow")["id"]
 
         def worker_other_than(peer):
-            while (now := node.get(f"/api/v1/tasks/status?id={task}")["worker"]) in (None, peer):
+            while (now := node.get(f"/api/v2/tasks/status?id={task}")["worker"]) in (None, peer):
                 time.sleep(0.02)
             return now
 

@@ -36,7 +36,7 @@ for ((round = 0; round < ROUNDS; round++)); do
   done
   for n in "${!ROLES[@]}"; do await "$n" /ready '"ready":true'; done
   READY+=("$(elapsed)")
-  await 0 /api/v1/cluster/status '"voter":true' 3
+  await 0 /api/v2/cluster/status '"voter":true' 3
   VOTING+=("$(elapsed)")
   reset
 

@@ -88,7 +88,7 @@ class Cluster:
     def __init__(self, running: contextlib.ExitStack):
         self.running, self.folder = running, Path(running.enter_context(tempfile.TemporaryDirectory()))
         self.leader = self.start()
-        self.leader.kit("cluster", "init")
+        self.leader.kit("cluster", "init", "--public")
         self.token = self.leader.kit("cluster", "token", "create", "--role", "worker")["token"]
         self.inputs: list[str] = []
 
@@ -124,7 +124,7 @@ class Cluster:
                     break
                 task = {"kind": "noop", "input": self.inputs[number % len(self.inputs)], "direct": True, **order}
                 try:
-                    states.append(post(connection, "/api/v1/tasks", task)[key])
+                    states.append(post(connection, "/api/v2/tasks", task)[key])
                 except (OSError, RuntimeError, http.client.HTTPException) as error:
                     print(f"a submission failed: {error}", file=sys.stderr)
                     connection = self.leader.connection()
@@ -215,7 +215,7 @@ def backlog(cluster: Cluster, fleet: Fleet, count: int, idle: float) -> Figures:
     figures["backlog"], _ = cluster.cost(idle, work)
 
     # By their records: the metrics of ended tasks skip some in a burst.
-    states = [cluster.leader.get(f"/api/v1/tasks/status?id={task}")["state"] for task in accepted]
+    states = [cluster.leader.get(f"/api/v2/tasks/status?id={task}")["state"] for task in accepted]
     figures["unfinished"] = wanted - states.count("completed")
     return figures
 

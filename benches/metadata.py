@@ -126,7 +126,7 @@ def receive(repo, settings, address):
     with daemon_on(repo, settings) as (reader, _, call):
         began = time.monotonic()
         call(f"/api/v0/swarm/connect?arg={address}", "POST")
-        while call("/api/v1/meta/stats")["records"] < COUNT:
+        while call("/api/v2/meta/stats")["records"] < COUNT:
             assert time.monotonic() - began < 900, "the second node does not get the records"
             time.sleep(0.2)
         print(f"| a new node gets all records, s | {time.monotonic() - began:.1f} | | |")
@@ -162,7 +162,7 @@ def main():
             def get(path):
                 return call(path)["records"]
 
-            get("/api/v1/meta/query?limit=1")
+            get("/api/v2/meta/query?limit=1")
             print(f"| start with all records, until the first answer, s | {time.monotonic() - began:.2f} | | |")
             tables = "select r.* from records r"
             for what, field, values, sql in [
@@ -172,11 +172,11 @@ def main():
                 ("property", "pages=", pages, f"{tables} where pages = ? order by time desc limit 100"),
                 ("type", "type=", TYPES * (QUERIES // 5), f"{tables} where type = ? order by id desc limit 100"),
             ]:
-                a = measured(values, lambda value: get("/api/v1/meta/query?q=" + urllib.parse.quote(field + value)))
+                a = measured(values, lambda value: get("/api/v2/meta/query?q=" + urllib.parse.quote(field + value)))
                 b = measured(values, lambda value: db.execute(sql, (value,)).fetchall())
                 assert a[2] == b[2], f"{what}: {a[2]} records, SQLite has {b[2]}"
                 print(f"| query by {what}, ms, p50 and p99 | {a[0]:.2f}, {a[1]:.2f} | {b[0]:.2f}, {b[1]:.2f} | {b[1] / a[1]:.2f} |")
-            assert len(get(f"/api/v1/meta?arg={cid(0)}")) == 1
+            assert len(get(f"/api/v2/meta?arg={cid(0)}")) == 1
             print(f"| memory of the daemon afterwards, MiB: anonymous, in all | {memory(daemon)} | | |")
             receive(folder / "reader", settings, address)
 

@@ -59,7 +59,7 @@ class Pair:
         if mode == "private":
             self.master.kit("cluster", "init", "--private")
         else:
-            self.master.kit("cluster", "init")
+            self.master.kit("cluster", "init", "--public")
             self.master.kit("cluster", "config", "propose", "cluster.private_topics", "false")
 
         token = self.master.kit("cluster", "token", "create", "--role", "worker")["token"]

@@ -13,20 +13,19 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use ipfs_kit::{
-    base::{NodeId, PeerId, Role, Tasks},
-    cluster::{
-        model::{ClusterKey, MasterInfo, Subject},
-        raft::{
-            CertifiedMasters, Link, Raft, RaftOptions, SnapshotPolicy, Timing,
-            link::{BoxDuplex, InboundStream, StreamKind},
-        },
-        state::{Command, Request},
-    },
-    store::{Repo, StoreOptions},
-};
 use tokio::{io, sync::mpsc};
 use tokio_util::compat::TokioAsyncReadCompatExt;
+
+use ipfs_kit_base::{NodeId, PeerId, Role, Tasks};
+use ipfs_kit_cluster::{
+    model::{ClusterKey, MasterInfo, Subject},
+    raft::{
+        CertifiedMasters, Link, Raft, RaftOptions, SnapshotPolicy, Timing,
+        link::{BoxDuplex, InboundStream, StreamKind},
+    },
+    state::{Command, Request},
+};
+use ipfs_kit_store::{Repo, StoreOptions};
 
 type Listeners = Arc<Mutex<HashMap<(PeerId, StreamKind), mpsc::Sender<InboundStream>>>>;
 

@@ -27,7 +27,7 @@ def measure(node: Node, attempts: int) -> list[float]:
     for _ in range(attempts):
         for kind, taken in times.items():
             began = time.monotonic()
-            task = post(connection, "/api/v1/tasks/run", {"kind": kind})
+            task = post(connection, "/api/v2/tasks/run", {"kind": kind})
             taken.append(1000 * (time.monotonic() - began))
             assert task["state"] == "completed", task
     return [statistics.median(taken) for taken in times.values()]

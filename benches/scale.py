@@ -52,7 +52,7 @@ def repair(master, join, count=100_000):
     for key, value in [("pins.repair_delay", 0), ("pins.copy_rate", COPY_RATE)]:
         master.kit("cluster", "config", "set", key, str(value))
     for start in range(0, count, 1_000):
-        post(master.connection(), "/api/v1/cluster/pins", {"cids": cids[start : start + 1_000]})
+        post(master.connection(), "/api/v2/cluster/pins", {"cids": cids[start : start + 1_000]})
 
     def copied_to(node):
         # A member reports a pin as copied only when it can list all that it misses.
@@ -89,7 +89,7 @@ def queue(master, join, count=100_000):
 
     def submit(_):
         connection, task = master.connection(), {"kind": "noop", "direct": True, "params": {"ipfs-kit.needs": "late"}}
-        return [post(connection, "/api/v1/tasks", task)["id"] for _ in range(count // clients)]
+        return [post(connection, "/api/v2/tasks", task)["id"] for _ in range(count // clients)]
 
     began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(clients) as pool:
@@ -97,10 +97,10 @@ def queue(master, join, count=100_000):
     print(f"| {count} tasks are queued in, s; the master's anonymous memory, MiB | {time.monotonic() - began:.1f}; {memory(master) >> 20} |")
     os.environ["IPFS_KIT_TASKS_LABELS"] = "late"
     join("worker")
-    seconds, page = until(lambda: not master.get("/api/v1/tasks")["tasks"]), master.get("/api/v1/tasks?state=completed")
+    seconds, page = until(lambda: not master.get("/api/v2/tasks")["tasks"]), master.get("/api/v2/tasks?state=completed")
     while page:
         accepted -= {task["id"] for task in page["tasks"]}
-        page = page.get("next") and master.get(f"/api/v1/tasks?state=completed&after={page['next']}")
+        page = page.get("next") and master.get(f"/api/v2/tasks?state=completed&after={page['next']}")
     assert not accepted, f"{len(accepted)} tasks are not completed"
     print(f"| all are completed after, s | {seconds:.1f} |")
 
@@ -124,7 +124,7 @@ def pubsub(master, join, clients=4):
     def submit(client):
         connection, accepted, end = leechers[client % 2].connection(), 0, time.monotonic() + 60
         while time.monotonic() < end:
-            post(connection, "/api/v1/tasks", {"kind": "noop"})
+            post(connection, "/api/v2/tasks", {"kind": "noop"})
             accepted += 1
         return accepted
 

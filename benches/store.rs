@@ -5,11 +5,10 @@ use std::{fs::File, io::Write, os::unix::fs::FileExt, sync::mpsc};
 
 use bytes::Bytes;
 use divan::{Bencher, counter::BytesCount, counter::ItemsCount};
-use ipfs_kit::{
-    base::{Block, Codec, Hash, random},
-    store::{NewBlock, Repo, StoreOptions, Wal},
-};
 use tokio::runtime::Runtime;
+
+use ipfs_kit_base::{Block, Codec, Hash, random};
+use ipfs_kit_store::{NewBlock, Repo, StoreOptions, Wal};
 
 fn main() {
     divan::main();

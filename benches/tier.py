@@ -79,7 +79,7 @@ def check_requests(s3: Garage, packs: int, padding: int = 0) -> tuple[int, int]:
     # The blocks of a pinned folder would be archived too, and walked for each pack.
     node.ok(f"pin rm {root}")
     for cid in cids:
-        reply = request(node.api, "POST", "/api/v1/tiers/archive", json.dumps({"cids": [cid]}), {"Content-Type": "application/json"})
+        reply = request(node.api, "POST", "/api/v2/tiers/archive", json.dumps({"cids": [cid]}), {"Content-Type": "application/json"})
         assert json.load(reply)["blocks"] == 1
     node.kill()
 

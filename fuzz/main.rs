@@ -3,16 +3,19 @@
 
 use std::sync::LazyLock;
 
-use ipfs_kit_common::base::fuzz::Target;
+use ipfs_kit_base::fuzz::Target;
 
 const TARGETS: &[&[Target]] = &[
-    ipfs_kit_common::FUZZ_TARGETS,
-    ipfs_kit_store::FUZZ_TARGETS,
-    ipfs_kit_network::FUZZ_TARGETS,
-    ipfs_kit_peer::FUZZ_TARGETS,
+    ipfs_kit_base::FUZZ_TARGETS,
     ipfs_kit_cluster::FUZZ_TARGETS,
-    ipfs_kit_services::FUZZ_TARGETS,
+    ipfs_kit_config::FUZZ_TARGETS,
+    ipfs_kit_ipfs::FUZZ_TARGETS,
+    ipfs_kit_metadata::FUZZ_TARGETS,
+    ipfs_kit_net::FUZZ_TARGETS,
+    ipfs_kit_node::FUZZ_TARGETS,
     ipfs_kit_server::FUZZ_TARGETS,
+    ipfs_kit_store::FUZZ_TARGETS,
+    ipfs_kit_tasks::FUZZ_TARGETS,
 ];
 
 static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| {

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ipfs_kit::http::{Client, client::AddOptions};
+use ipfs_kit_client::{AddOptions, Client};
 
 use crate::Fail;
 

@@ -13,12 +13,12 @@
 
 use std::time::{Duration, Instant};
 
-use ipfs_kit::{
-    base::{Block, Codec, Hash, random},
-    http::{client::Client, model::TaskReply},
-};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
+
+use ipfs_kit_base::{Block, Codec, Hash, random};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::model::TaskReply;
 
 use crate::Fail;
 
@@ -44,7 +44,7 @@ struct BatchReply {
 async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
     let request =
         json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait_ms": 20_000});
-    let reply: BatchReply = client.post_json("/api/v1/tasks/batch", &request).await?;
+    let reply: BatchReply = client.post_json("/api/v2/tasks/batch", &request).await?;
     match reply.tasks.iter().find(|task| task.state != "completed") {
         Some(task) => Err(format!("{task:?}").into()),
         None => Ok(()),
@@ -59,7 +59,7 @@ struct StreamLine {
 async fn stream(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
     let request =
         json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait": true});
-    let mut lines = client.post_lines("/api/v1/tasks/stream", &request).await?;
+    let mut lines = client.post_lines("/api/v2/tasks/stream", &request).await?;
 
     let mut completed = 0;
     while let Some(StreamLine { ended }) = lines.next().await? {
@@ -73,7 +73,8 @@ async fn stream(client: &Client, direct: bool, size: usize) -> Result<(), Fail> 
 
 async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
     let request = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
-    let mut task: TaskReply = client.post_tasks("/api/v1/tasks", &request).await?;
+    let order = serde_json::from_value(request)?;
+    let mut task = client.submit(routes::TASKS_SUBMIT, &order).await?;
     if task.outcome_index.is_none() {
         task = client.task_wait(&task.id).await?;
     }
@@ -141,11 +142,11 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
                         .await?;
                 }
                 "churn" if times.len() % 2 == 1 => {
-                    change_pin(&client, "/api/v1/cluster/pins/rm", number).await?
+                    change_pin(&client, "/api/v2/cluster/pins/rm", number).await?
                 }
                 _ => {
                     number = random::u64();
-                    change_pin(&client, "/api/v1/cluster/pins", number).await?;
+                    change_pin(&client, "/api/v2/cluster/pins", number).await?;
                 }
             }
             times.push(start.elapsed());

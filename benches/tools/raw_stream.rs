@@ -8,10 +8,9 @@
 use std::{sync::Arc, time::Instant};
 
 use futures::{AsyncReadExt, AsyncWriteExt};
-use ipfs_kit::{
-    base::{Keypair, Multiaddr, Tasks},
-    net::{Class, MemoryDhtStore, Net, NetOptions},
-};
+
+use ipfs_kit_base::{Keypair, Multiaddr, Tasks};
+use ipfs_kit_net::{Class, MemoryDhtStore, Net, NetOptions};
 
 use crate::Fail;
 

@@ -6,7 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use ipfs_kit::http::{client::Client, model::TaskRequest};
+use ipfs_kit_client::Client;
+use ipfs_kit_server::http::model::TaskRequest;
 
 use crate::Fail;
 

@@ -20,6 +20,8 @@ const encode = value => cbor.encode(value, { mapSorter: null })
 const tagged = (tag, value) => Buffer.concat([Buffer.from(`ipfs-kit ${tag} v1\0`), encode(value)])
 const sha256 = bytes => createHash('sha256').update(bytes).digest()
 const verified = (key, message, signature) => publicKeyFromProtobuf(key).verify(message, signature)
+/** Members name a message by its author in base58, then its sequence number in decimal. */
+const messageId = ({ from, sequenceNumber }) => Buffer.from(`${from}${sequenceNumber}`)
 
 /** Bytes after their length as a big-endian u32. */
 function framed (bytes) {
@@ -73,7 +75,7 @@ export async function connect (address, tokenText) {
     transports: [tcp()],
     connectionEncrypters: [noise()],
     streamMuxers: [yamux()],
-    services: { identify: identify(), pubsub: gossipsub({ allowPublishToZeroTopicPeers: true }) }
+    services: { identify: identify(), pubsub: gossipsub({ allowPublishToZeroTopicPeers: true, msgIdFn: messageId }) }
   })
   const { pubsub } = node.services
   const topic = name => `ipfs-kit/${base32.encode(token.cluster)}/${name}`

@@ -19,6 +19,7 @@ import (
 	"io"
 	"log"
 	"maps"
+	"math/big"
 	"os"
 	"slices"
 	"strings"
@@ -37,6 +38,7 @@ import (
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p"
 	pubsub "github.com/libp2p/go-libp2p-pubsub"
+	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -299,6 +301,11 @@ func (p params) encode() cbor.RawMessage {
 	return out
 }
 
+// messageID names a message as members do: its author in base58, then its sequence number in decimal.
+func messageID(message *pb.Message) string {
+	return peer.ID(message.GetFrom()).String() + new(big.Int).SetBytes(message.GetSeqno()).String()
+}
+
 func main() {
 	address := flag.String("member", "", "address of a master, with /p2p/")
 	tokenText := flag.String("token", "", "what 'ipfs-kit cluster token create --role leecher' printed")
@@ -318,7 +325,7 @@ func main() {
 	// It must not listen: gossipsub and Bitswap would pass the cluster's messages and blocks on to any peer that connects.
 	self := must(libp2p.New(libp2p.NoListenAddrs))
 	// Members close the stream after a larger message.
-	gossip := must(pubsub.NewGossipSub(ctx, self, pubsub.WithMaxMessageSize(64<<10)))
+	gossip := must(pubsub.NewGossipSub(ctx, self, pubsub.WithMaxMessageSize(64<<10), pubsub.WithMessageIdFn(messageID)))
 	// Before the connection, because Bitswap learns of peers when they connect.
 	store := blockstore.NewBlockstore(dssync.MutexWrap(datastore.NewMapDatastore()))
 	dag := merkledag.NewDAGService(blockservice.New(store, bitswap.New(ctx, bsnet.NewFromIpfsHost(self), nil, store)))

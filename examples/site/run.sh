@@ -7,10 +7,11 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 site=${1:?name a new folder for the site}
 scratch=$(mktemp -d)
 export IPFS_KIT_PATH=$scratch/repo
+unset IPFS_KIT_API_URL
 ipfs-kit() { command "${IPFS_KIT_BIN:-ipfs-kit}" "$@"; }
 
-# What a worker's operator has in the settings file.
-export IPFS_KIT_TASKS_HANDLERS="site-index=python3 $here/index.py,site-render=python3 $here/render.py"
+# What a worker's operator has in the settings file. The sandbox shows only the system's Python.
+export IPFS_KIT_TASKS_HANDLERS="site-index=/usr/bin/python3 $here/index.py,site-render=/usr/bin/python3 $here/render.py"
 command "${IPFS_KIT_BIN:-ipfs-kit}" daemon --api 127.0.0.1:0 --swarm /ip4/127.0.0.1/tcp/0 >"$scratch/daemon" 2>"$scratch/log" &
 daemon=$!
 trap 'kill $daemon; wait $daemon || true; rm -rf "$scratch"' EXIT

@@ -6,10 +6,11 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 thumbnails=${1:?name a new folder for the thumbnails}
 scratch=$(mktemp -d)
 export IPFS_KIT_PATH=$scratch/repo
+unset IPFS_KIT_API_URL
 ipfs-kit() { command "${IPFS_KIT_BIN:-ipfs-kit}" "$@"; }
 
-# What a worker's operator has in the settings file.
-export IPFS_KIT_TASKS_HANDLERS="thumbnail=python3 $here/thumbnail.py"
+# What a worker's operator has in the settings file. The sandbox shows only the system's Python.
+export IPFS_KIT_TASKS_HANDLERS="thumbnail=/usr/bin/python3 $here/thumbnail.py"
 command "${IPFS_KIT_BIN:-ipfs-kit}" daemon --api 127.0.0.1:0 --swarm /ip4/127.0.0.1/tcp/0 >"$scratch/daemon" 2>"$scratch/log" &
 daemon=$!
 trap 'kill $daemon; wait $daemon || true; rm -rf "$scratch"' EXIT

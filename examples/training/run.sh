@@ -8,8 +8,8 @@ export IPFS_KIT_PATH=$scratch/repo
 unset IPFS_KIT_API_URL
 ipfs-kit() { command "${IPFS_KIT_BIN:-ipfs-kit}" "$@"; }
 
-# What a worker's operator has in the settings file.
-export IPFS_KIT_TASKS_HANDLERS="fit=python3 $here/fit.py,average=python3 $here/average.py"
+# What a worker's operator has in the settings file. The sandbox shows only the system's Python.
+export IPFS_KIT_TASKS_HANDLERS="fit=/usr/bin/python3 $here/fit.py,average=/usr/bin/python3 $here/average.py"
 command "${IPFS_KIT_BIN:-ipfs-kit}" daemon --gateway off --api 127.0.0.1:0 --swarm /ip4/127.0.0.1/tcp/0 >"$scratch/daemon" 2>"$scratch/log" &
 daemon=$!
 trap 'kill $daemon; wait $daemon || true; rm -rf "$scratch"' EXIT

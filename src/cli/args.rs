@@ -7,11 +7,10 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
+use ipfs_kit_base::dag::cids::CidText;
+use ipfs_kit_config::{RoleChoice, duration, settings::FILE_VARIABLE};
+
 use super::{Subject, flat_names, help, schema, vocabulary};
-use crate::{
-    config::{RoleChoice, duration, settings::FILE_VARIABLE},
-    dag::cids::CidText,
-};
 
 /// The environment variable for `--format`.
 const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
@@ -43,7 +42,7 @@ Environment variables:
   IPFS_KIT_PATH, IPFS_KIT_CONFIG, IPFS_KIT_FORMAT, IPFS_KIT_TIMEOUT and IPFS_KIT_ROLE
   IPFS_KIT_API_URL, IPFS_KIT_API_TOKEN, IPFS_KIT_API_TOKEN_FILE and IPFS_KIT_API_CA_FILE
   one for every setting, which `ipfs-kit config show` lists")]
-pub struct Cli {
+pub(super) struct Cli {
     #[command(flatten)]
     pub common: Common,
     #[command(subcommand)]
@@ -53,7 +52,7 @@ pub struct Cli {
 impl Cli {
     /// Reads a command line, or prints the error and exits. Every flag accepts `=true` and
     /// `=false`, which `--help` does not mention.
-    pub fn read(words: &[OsString]) -> Cli {
+    pub(super) fn read(words: &[OsString]) -> Cli {
         if let Ok(cli) = schema::without_help(|| Cli::try_parse_from(words)) {
             return cli;
         }
@@ -124,7 +123,7 @@ fn with_flag_values(command: clap::Command) -> clap::Command {
 
 /// The global options.
 #[derive(Args, Debug, Clone)]
-pub struct Common {
+pub(super) struct Common {
     /// The repo's folder [default: $IPFS_KIT_PATH, else ~/.ipfs_kit]
     #[arg(long, global = true, value_name = "DIR", display_order = 900)]
     pub repo: Option<PathBuf>,
@@ -133,10 +132,10 @@ pub struct Common {
     #[arg(env = FILE_VARIABLE, hide_env = true, display_order = 899)]
     pub config: Option<PathBuf>,
     /// API address of the daemon: HOST:PORT, https://HOST:PORT, unix:PATH or a multiaddress
-    /// [default: $IPFS_KIT_API_URL, else the repo's daemon]
+    /// [default: $IPFS_KIT_API_URL unless --repo is given, else the repo's daemon]
     #[arg(long, global = true, value_name = "ADDR", display_order = 901)]
     pub api_url: Option<String>,
-    /// File with the token for --api-url [default: $IPFS_KIT_API_TOKEN, else the file
+    /// File with an API token [default for --api-url: $IPFS_KIT_API_TOKEN, else the file
     /// $IPFS_KIT_API_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", display_order = 901)]
     pub api_token_file: Option<PathBuf>,
@@ -188,7 +187,7 @@ fn timeout(text: &str) -> Result<Duration, String> {
 
 /// The output formats.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub(super) enum Format {
     /// Plain text
     Text,
     /// One JSON object

@@ -18,7 +18,7 @@ const ALIASES: [(&str, &[&[&str]]); 5] = [
 
 /// The command lines that `words` may stand for; empty unless its unknown command `name` ends an
 /// alias.
-pub fn expansions(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
+pub(super) fn expansions(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
     let found = ALIASES.iter().find_map(|(alias, commands)| {
         let alias = Vec::from_iter(alias.split(' '));
         let index = words.windows(alias.len()).position(|part| part == alias)?;

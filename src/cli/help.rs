@@ -29,7 +29,7 @@ const SECTIONS: [Section; 6] = [
 const NAMES_PER_LINE: usize = 8;
 
 /// Arranges the help of all commands. Completions and man pages use the commands without this.
-pub fn arrange(root: Command) -> Command {
+pub(super) fn arrange(root: Command) -> Command {
     let help = Arg::new("help")
         .short('h')
         .long("help")

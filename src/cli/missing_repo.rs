@@ -5,17 +5,22 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
+use ipfs_kit_store::repo::VERSION_FILE;
+
 use super::{Context, Failure, Need, output};
-use crate::store::repo::VERSION_FILE;
 
 /// Whether `folder` has no repo. If it cannot be read, opening the repo reports why.
-pub fn is_missing(folder: &Path) -> bool {
+pub(super) fn is_missing(folder: &Path) -> bool {
     matches!(folder.join(VERSION_FILE).try_exists(), Ok(false))
 }
 
 /// Prepares for opening the missing repo in `folder`. For a command that only reads, returns a
 /// temporary folder to open in its place.
-pub fn prepare(context: &Context, need: Need, folder: &Path) -> Result<Option<TempDir>, Failure> {
+pub(super) fn prepare(
+    context: &Context,
+    need: Need,
+    folder: &Path,
+) -> Result<Option<TempDir>, Failure> {
     if need == Need::Read {
         let text = format!(
             "there is no repo at {}, so this command reads an empty one",
@@ -39,7 +44,7 @@ pub fn prepare(context: &Context, need: Need, folder: &Path) -> Result<Option<Te
     Ok(None)
 }
 
-pub fn note_creation(context: &Context, folder: &Path) {
+pub(super) fn note_creation(context: &Context, folder: &Path) {
     context.note(&format!(
         "note: creating the repo {}, which keeps this node's identity, content and results of jobs",
         folder.display()
@@ -47,7 +52,7 @@ pub fn note_creation(context: &Context, folder: &Path) {
 }
 
 /// Fails if there is no repo in `folder`, for commands that repair or convert one.
-pub fn refuse(folder: &Path) -> Result<(), Failure> {
+pub(super) fn refuse(folder: &Path) -> Result<(), Failure> {
     if is_missing(folder) {
         return Err(error(folder));
     }

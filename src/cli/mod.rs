@@ -9,7 +9,6 @@
 
 mod args;
 mod cluster;
-mod compat;
 mod content;
 mod flat_names;
 mod help;
@@ -29,10 +28,13 @@ mod vocabulary;
 use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
-
-use crate::{config::variables, work};
+use tracing_subscriber::EnvFilter;
 
 use args::Cli;
+
+use ipfs_kit_base::platform;
+use ipfs_kit_config::variables;
+use ipfs_kit_server::http::access::redact;
 // Nearly every command imports these, from here.
 use self::{
     output::{Context, Failure, Item, Listing},
@@ -40,11 +42,7 @@ use self::{
     schema::json_help,
 };
 
-#[allow(deprecated)]
-pub use compat::Command;
-
 /// The table of commands, for tests that cover all of them.
-#[doc(hidden)]
 pub fn commands() -> clap::Command {
     <args::Cli as clap::CommandFactory>::command()
 }
@@ -84,11 +82,17 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    if let Some(code) = work::run_supervisor() {
+    if let Some(code) = ipfs_kit_worker::run_supervisor() {
         return code;
     }
 
     let words: Vec<_> = std::env::args_os().collect();
+    for word in words.iter().filter_map(|word| word.to_str()) {
+        if redact(word) != word {
+            hide_secret(word);
+        }
+    }
+
     let mut cli = Cli::read(&words);
     if let Subject::Content(command) = &cli.command
         && let content::Command::Ipfs(args) = &**command
@@ -136,6 +140,15 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Hides an argument from the accounts that list this machine's processes.
+fn hide_secret(argument: &str) {
+    if let Err(error) = platform::hide_argument(argument) {
+        output::warn(&format!(
+            "failed to hide a secret of this command line from `ps`: {error}; pass it in a file"
+        ));
+    }
+}
+
 /// Logs warnings to standard error, and debug messages too with `--verbose`. The daemon sets up its
 /// own log from its settings.
 fn start_log(command: &Subject, context: &Context) {
@@ -145,10 +158,10 @@ fn start_log(command: &Subject, context: &Context) {
         return;
     }
 
-    let filter = if context.common.verbose {
-        "warn,ipfs_kit=debug"
+    output::log(if context.common.verbose {
+        EnvFilter::new("warn,ipfs_kit=debug")
     } else {
-        content::mount::LOG_FILTER
-    };
-    output::log(filter);
+        output::filter_of_environment()
+            .unwrap_or_else(|| EnvFilter::new(content::mount::LOG_FILTER))
+    });
 }

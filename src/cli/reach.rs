@@ -5,18 +5,15 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_config::{repo, service, variables};
+use ipfs_kit_node::Node;
+use ipfs_kit_server::http::access::{read_token, redact};
+use ipfs_kit_worker::Programs;
+
 use super::{
     missing_repo,
-    output::{self, Context, Failure, waiting::Watch},
-};
-use crate::{
-    config::{repo, service},
-    http::{
-        Client, ClientError,
-        access::{read_token, redact},
-    },
-    node::Node,
-    work::Programs,
+    output::{Context, Failure, waiting::Watch},
 };
 
 const TOKEN_VARIABLE: &str = "IPFS_KIT_API_TOKEN";
@@ -25,7 +22,7 @@ const CA_FILE_VARIABLE: &str = "IPFS_KIT_API_CA_FILE";
 
 /// The access to a node that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub(super) enum Need {
     /// The repo, through the daemon when one runs. The command checks or changes what is there, or
     /// uses the node's identity, so it fails if a repo that the user has named is missing.
     Repo,
@@ -40,7 +37,7 @@ pub enum Need {
 }
 
 /// A client for the node, and the node itself if it runs in this process.
-pub struct NodeAccess {
+pub(super) struct NodeAccess {
     client: Client,
     opened: Option<Node>,
     /// Shows what the command waits for.
@@ -51,7 +48,7 @@ pub struct NodeAccess {
 
 impl NodeAccess {
     /// The client of the node.
-    pub fn client(&self) -> &Client {
+    pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
@@ -67,68 +64,37 @@ impl NodeAccess {
     }
 
     /// Stops the node if it was opened for this command.
-    pub async fn close(self) {
+    pub(super) async fn close(self) {
         if let Some(node) = self.opened {
             node.stop().await;
         }
     }
 }
 
-/// The address of `--api-url` or its variable.
-pub fn named_api(context: &Context) -> Option<String> {
-    let named = context.common.api_url.clone();
-    named.or_else(|| {
-        std::env::var(repo::API_VARIABLE)
-            .ok()
-            .filter(|url| !url.is_empty())
-    })
-}
-
-/// Describes the conflict if `--repo` names one node and the variable of `--api-url`, which takes
-/// precedence, another.
-pub async fn overridden_repo(context: &Context) -> Option<String> {
-    let folder = context.common.repo.as_ref()?;
-    let url = named_api(context).filter(|_| context.common.api_url.is_none())?;
-    let client = with_credentials(Client::connect(&url).ok()?, context).ok()?;
-    if client.serves(folder).await {
-        return None;
-    }
-
-    Some(format!(
-        "${} overrides `--repo {}`; unset it to use that repo, or leave out `--repo`",
-        repo::API_VARIABLE,
-        folder.display()
-    ))
+/// The address of `--api-url`, else of its variable, which `--repo` overrides too.
+pub(super) fn named_api(context: &Context) -> Option<String> {
+    let by_variable = variables::get(repo::API_VARIABLE).filter(|_| context.common.repo.is_none());
+    context.common.api_url.clone().or(by_variable)
 }
 
 /// Finds a daemon, or opens the repo in this process.
-pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> {
+pub(super) async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> {
     // Report invalid settings before any other error.
     context.settings()?;
 
     if let Some(url) = named_api(context) {
         let client = with_credentials(Client::connect(&url)?, context)?;
-        if let Some(conflict) = overridden_repo(context).await {
-            output::warn(&conflict);
-        }
-        if has_path_prefix(&url) {
-            output::warn("the path of the API's URL is ignored; requests go to `/api` on its host");
-        }
         info!(%url, "using the node of --api-url or its variable");
         return Ok(NodeAccess::remote(client, context));
-    }
-
-    if context.common.api_token_file.is_some() {
-        output::warn(
-            "`--api-token-file` is ignored without `--api-url`; the command uses the local repo, \
-             and the token's scopes do not limit it",
-        );
     }
 
     let folder = context.repo()?;
     if let Some(client) = daemon_on(&folder).await? {
         info!(repo = %folder.display(), "using the daemon of the repo");
-        return Ok(NodeAccess::remote(client, context));
+        return Ok(NodeAccess::remote(
+            with_token_of_flag(client, context)?,
+            context,
+        ));
     }
 
     // The service creates its repo itself, as its own user.
@@ -156,15 +122,6 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         None
     };
     open_in_process(context, need, folder, stand_in).await
-}
-
-/// Whether an HTTP URL has a path other than the `/api/v0` that Kubo's clients are given.
-fn has_path_prefix(url: &str) -> bool {
-    let Some(("http" | "https", rest)) = url.split_once("://") else {
-        return false;
-    };
-    rest.split_once('/')
-        .is_some_and(|(_, path)| !matches!(path.trim_end_matches('/'), "" | "api/v0"))
 }
 
 /// Starts an offline node on the repo in `folder`, or on its stand-in.
@@ -198,16 +155,25 @@ async fn open_in_process(
         .await?;
 
     // Without a network there is nothing to wait for.
+    let client = with_token_of_flag(Client::in_process(opened.clone()), context)?;
     Ok(NodeAccess {
-        client: with_global_options(Client::in_process(opened.clone()), context),
+        client: with_global_options(client, context),
         opened: Some(opened),
         _watch: None,
         _stand_in: stand_in,
     })
 }
 
-/// The client with the token and the certificates for `--api-url`. The repo's own daemon needs
-/// neither.
+/// The client of the repo's own node. It needs no token, so the variables do not count, but
+/// `--api-token-file` limits it to that token's scopes.
+fn with_token_of_flag(client: Client, context: &Context) -> Result<Client, Failure> {
+    match context.common.api_token_file {
+        Some(_) => with_credentials(client, context),
+        None => Ok(client),
+    }
+}
+
+/// The client with the token and the certificates for `--api-url`.
 fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Failure> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     if let Some(file) = context

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::base::time;
+use ipfs_kit_base::time;
 
 /// How often free memory goes back to the system. The allocator does that by itself only on a busy
 /// thread.

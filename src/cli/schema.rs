@@ -7,7 +7,7 @@ use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::Value;
 
 /// Precedes the keys in a command's help.
-pub const HEADING: &str = "\n\nJSON keys:\n";
+pub(super) const HEADING: &str = "\n\nJSON keys:\n";
 
 thread_local! {
     /// Whether [`json_help`] lists the keys.
@@ -23,7 +23,7 @@ struct Key {
 
 /// The end of a command's help: `text` with examples, then the JSON keys of its output type `T`,
 /// described by the doc comments of its fields.
-pub fn json_help<T: JsonSchema>(text: &str) -> String {
+pub(super) fn json_help<T: JsonSchema>(text: &str) -> String {
     if !LISTS_KEYS.get() {
         return String::new();
     }
@@ -42,7 +42,7 @@ pub fn json_help<T: JsonSchema>(text: &str) -> String {
 
 /// Runs `parse` with [`json_help`] turned off. clap builds the help of all commands before it
 /// parses, and their schemas take longer than a short command.
-pub fn without_help<T>(parse: impl FnOnce() -> T) -> T {
+pub(super) fn without_help<T>(parse: impl FnOnce() -> T) -> T {
     LISTS_KEYS.set(false);
     let parsed = parse();
     LISTS_KEYS.set(true);

@@ -3,15 +3,16 @@
 
 use clap::Args;
 
+use ipfs_kit_client::Client;
+
 use super::output::{self, Failure};
-use crate::http::Client;
 
 /// Maximum number of arguments that are processed concurrently.
-pub const MAX_CONCURRENT: usize = 4;
+pub(super) const MAX_CONCURRENT: usize = 4;
 
 /// `--parallel`, which scripts for other tools use.
 #[derive(Args, Debug, Clone, Copy, Default)]
-pub struct Parallel {
+pub(super) struct Parallel {
     /// Accepted without effect: several arguments are always processed in parallel
     #[arg(long, hide_short_help = true)]
     pub parallel: bool,
@@ -19,7 +20,7 @@ pub struct Parallel {
 
 /// Kubo's options for announcing content at once, as this node always does.
 #[derive(Args, Debug, Clone, Default)]
-pub struct FastProvide {
+pub(super) struct FastProvide {
     /// Accepted without effect
     #[arg(long = "fast-provide-root")]
     #[arg(aliases = ["fast-provide-dag", "fast-provide-wait"], hide = true)]
@@ -41,7 +42,7 @@ impl FastProvide {
 
 /// The option of commands that store blocks as they are.
 #[derive(Args, Debug, Clone, Copy, Default)]
-pub struct BigBlocks {
+pub(super) struct BigBlocks {
     /// Accept blocks of over 2 MiB, up to 4 MiB; many peers refuse them
     #[arg(long)]
     pub allow_big_block: bool,
@@ -49,7 +50,7 @@ pub struct BigBlocks {
 
 impl BigBlocks {
     /// The client, with the option applied.
-    pub fn apply(self, client: Client) -> Client {
+    pub(super) fn apply(self, client: Client) -> Client {
         if self.allow_big_block {
             client.with_big_blocks()
         } else {
@@ -60,7 +61,7 @@ impl BigBlocks {
 
 /// Errors of a command with several arguments. With one argument its error is the command's;
 /// otherwise each error is printed at once, and the command fails at its end.
-pub struct Errors {
+pub(super) struct Errors {
     total: usize,
     failed: usize,
     only: Option<Failure>,
@@ -68,7 +69,7 @@ pub struct Errors {
 
 impl Errors {
     /// An empty collection for a command with `total` arguments.
-    pub fn new(total: usize) -> Self {
+    pub(super) fn new(total: usize) -> Self {
         Errors {
             total,
             failed: 0,
@@ -77,7 +78,7 @@ impl Errors {
     }
 
     /// Adds the error of one argument.
-    pub fn add(&mut self, argument: &str, failure: impl Into<Failure>) {
+    pub(super) fn add(&mut self, argument: &str, failure: impl Into<Failure>) {
         let failure = failure.into();
         self.failed += 1;
         if self.total == 1 {
@@ -96,12 +97,12 @@ impl Errors {
     }
 
     /// Whether every argument failed.
-    pub fn all_failed(&self) -> bool {
+    pub(super) fn all_failed(&self) -> bool {
         self.failed == self.total
     }
 
     /// The result of the command.
-    pub fn end(self) -> Result<(), Failure> {
+    pub(super) fn end(self) -> Result<(), Failure> {
         match (self.only, self.failed) {
             (Some(failure), _) => Err(failure),
             (None, 0) => Ok(()),

@@ -12,7 +12,7 @@ const VERBS: [(&str, &[&str]); 4] = [
 ];
 
 /// Adds the synonyms to a top-level command and to all below it.
-pub fn with_synonyms(command: Command) -> Command {
+pub(super) fn with_synonyms(command: Command) -> Command {
     with_both_wait_flags(command).mut_subcommands(|below| {
         let synonyms = VERBS
             .iter()
@@ -46,7 +46,7 @@ fn with_both_wait_flags(command: Command) -> Command {
 }
 
 /// Advice for a flag of the vocabulary that a command does not have.
-pub fn tip(flag: &str) -> Option<&'static str> {
+pub(super) fn tip(flag: &str) -> Option<&'static str> {
     match flag {
         "--copies" | "--min-copies" | "--max-copies" => Some(
             "the cluster's pins have their own numbers of copies: run `ipfs-kit cluster pin add \

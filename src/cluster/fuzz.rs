@@ -1,5 +1,7 @@
 //! Entry points of fuzz targets: CBOR messages from any peer, join tokens, and a member's files.
 
+use ipfs_kit_base::cbor;
+
 use super::{
     link::session::{ToLeader, ToWorker},
     local::member_file::MemberFile,
@@ -7,13 +9,12 @@ use super::{
     raft::{fuzz_identity, fuzz_record},
     state::command::Entry,
 };
-use crate::base::cbor;
 
 /// The size limit for decoding here; each type of message has a lower limit of its own.
 const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 
 /// Decodes every type of message; unsigned certificates, specs and receipts must not verify.
-pub fn messages(data: &[u8]) {
+pub(crate) fn messages(data: &[u8]) {
     let (kind, bytes) = data.split_first().unwrap_or((&0, &[]));
     let cluster = ClusterKey::from_seed([1; 32]).id();
 
@@ -52,14 +53,12 @@ pub fn messages(data: &[u8]) {
 
     check_round_trip::<super::link::pipeline::Opening>(bytes);
     check_round_trip::<super::membership::relay::Opening>(bytes);
-    assert!(super::tasks::topics::read_refusals(bytes, &cluster, 1).is_err());
-    assert!(super::tasks::topics::read_batch(bytes, &cluster, 1).is_err());
     let _ = cbor::from_slice::<(u64, super::link::RpcRequest)>(bytes, MAX_MESSAGE_BYTES);
     let _ = cbor::from_slice::<(u64, super::link::RpcResponse)>(bytes, MAX_MESSAGE_BYTES);
 }
 
 /// Decodes the membership file, the log's identity file, and the log's votes and entries.
-pub fn files(data: &[u8]) {
+pub(crate) fn files(data: &[u8]) {
     let (kind, bytes) = data.split_first().unwrap_or((&0, &[]));
     match kind % 3 {
         0 => drop(check_round_trip::<MemberFile>(bytes)),

@@ -12,7 +12,7 @@ pub(crate) struct Folders {
 
 impl Folders {
     /// Allows everything below the `named` folders, except `repo`, which holds the node's keys.
-    pub fn new(named: &[PathBuf], repo: &Path) -> Result<Folders, String> {
+    pub(crate) fn new(named: &[PathBuf], repo: &Path) -> Result<Folders, String> {
         let canonical = |path: &PathBuf| match path.canonicalize() {
             Ok(folder) if folder.is_dir() => Ok(folder),
             Ok(_) => Err(format!("{} is not a folder", path.display())),

@@ -9,29 +9,30 @@ use rmcp::transport::streamable_http_server::{
 };
 use serde_json::Value;
 
+use ipfs_kit_base::{HasKind, Kind};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::guard::{self, Trust};
+use ipfs_kit_web::{Body, LocalCallers, Remote, Request, Response};
+
 use super::{MAX_MESSAGE_BYTES, Server, Service};
-use crate::{
-    base::{HasKind, Kind},
-    http::{
-        Client,
-        guard::{self, Trust},
-    },
-    web::{self, Body, Request, Response},
-};
 
 pub(crate) const PATH: &str = "/mcp";
 
 /// The checks that a request must pass before it reaches the node, which then applies its own.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct Guards {
     pub requires_token: bool,
+    /// The node sees only this process's account, so the caller's is checked here.
+    pub local_callers: LocalCallers,
 }
 
-pub(crate) fn handler(server: Server, guards: Guards) -> web::Handler {
-    web::handler(move |request, _| respond(server.clone(), guards, request))
+pub(crate) fn handler(server: Server, guards: Guards) -> ipfs_kit_web::Handler {
+    ipfs_kit_web::handler(move |request, connection| {
+        respond(server.clone(), guards.clone(), connection.remote, request)
+    })
 }
 
-async fn respond(server: Server, guards: Guards, request: Request) -> Response {
+async fn respond(server: Server, guards: Guards, remote: Remote, request: Request) -> Response {
     let trust = Trust {
         any_host: guards.requires_token,
         origins: &[],
@@ -48,7 +49,8 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
         return refusal(StatusCode::NOT_FOUND, format!("MCP is served at {PATH}"));
     }
 
-    let server = match authenticate(server.client, guards, request.headers()).await {
+    let is_trusted = guards.local_callers.trusts(remote, request.headers()).await;
+    let server = match authenticate(server.client, is_trusted, request.headers()).await {
         Ok(client) => Server {
             client,
             permissions: server.permissions,
@@ -72,12 +74,12 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
 /// The client with the caller's credentials, if the node accepts them.
 async fn authenticate(
     client: Client,
-    guards: Guards,
+    is_trusted: bool,
     headers: &HeaderMap,
 ) -> Result<Client, (StatusCode, String)> {
     let client = client.with_authorization(headers.get(header::AUTHORIZATION));
-    match client.get_json::<Value>("/api/v1/session", &[]).await {
-        Ok(session) if session["token"].is_string() || !guards.requires_token => Ok(client),
+    match client.call(routes::SESSION.read_as::<Value>(), &[]).await {
+        Ok(session) if session["token"].is_string() || is_trusted => Ok(client),
         Err(error) if error.kind() != Kind::Denied => {
             Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
         }

@@ -3,22 +3,22 @@
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+use ipfs_kit_client::Client;
+use ipfs_kit_datasets::split_reference;
+use ipfs_kit_server::http::model::NodeStatReply;
+
 use super::ToolError;
-use crate::{
-    http::{Client, model::NodeStatReply},
-    registry::split_reference,
-};
 
 /// The file or folder at a location.
 pub(super) struct Found {
     pub stat: NodeStatReply,
-    /// The registry's warnings, for example that an alias may have moved.
+    /// The registry's warnings, for example that the leader was out of reach.
     warnings: Vec<String>,
 }
 
 impl Found {
     /// Adds the warnings, if there are any, to a tool's answer.
-    pub fn annotate(&self, mut answer: Value) -> Value {
+    pub(super) fn annotate(&self, mut answer: Value) -> Value {
         if !self.warnings.is_empty() {
             answer["warnings"] = self.warnings.clone().into();
         }

@@ -26,10 +26,10 @@ use rmcp::{
     transport::async_rw::AsyncRwTransport,
 };
 
+use ipfs_kit_client::{Client, ClientError};
+
 pub(crate) use folders::Folders;
 pub(crate) use http::{Guards, PATH, handler};
-
-use crate::http::{Client, ClientError};
 
 const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The introduction that an assistant receives when it connects.
@@ -88,7 +88,7 @@ impl Service {
     }
 
     /// Serves until standard input ends.
-    pub async fn serve_stdio(self) -> Result<(), String> {
+    pub(crate) async fn serve_stdio(self) -> Result<(), String> {
         let transport = AsyncRwTransport::new_server(tokio::io::stdin(), tokio::io::stdout());
         match self
             .serve(transport.with_max_line_length(MAX_MESSAGE_BYTES))

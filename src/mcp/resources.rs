@@ -10,13 +10,12 @@ use rmcp::{
     },
 };
 
+use ipfs_kit_base::{HasKind, Kind};
+use ipfs_kit_client::Client;
+
 use super::{
     ToolError, location,
     tools::{content, page::Paging, pins},
-};
-use crate::{
-    base::{HasKind, Kind},
-    http::Client,
 };
 
 /// Largest file that is served as a resource.

@@ -1,27 +1,16 @@
-//! The node with its HTTP API, client and gateway.
-//!
-//! This crate is internal, and may change in any release. Programs use `ipfs-kit`.
+//! A node's HTTP servers: the API ([`http`]) and the [`gateway`].
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 #[macro_use]
-extern crate ipfs_kit_common;
+extern crate ipfs_kit_base;
 
-pub mod api;
-#[doc(hidden)]
 pub mod gateway;
 pub mod http;
-pub mod node;
-
-use ipfs_kit_cluster::cluster;
-use ipfs_kit_common::{base, dag, deny};
-use ipfs_kit_network::{net, pubsub, web};
-use ipfs_kit_peer::{content, exchange, metadata, names, routing, tier};
-use ipfs_kit_services::{config, events, jobs, pinning, plugins, registry, work};
-use ipfs_kit_store::store;
 
 /// The entry points of this crate's targets in `fuzz/`.
 #[cfg(any(fuzzing, test))]
-pub const FUZZ_TARGETS: &[base::fuzz::Target] = &[
+pub const FUZZ_TARGETS: &[ipfs_kit_base::fuzz::Target] = &[
     ("access", http::access::fuzz),
     ("export", http::model::moving::fuzz),
     ("gateway", gateway::fuzz::request),
@@ -31,7 +20,5 @@ pub const FUZZ_TARGETS: &[base::fuzz::Target] = &[
 
 #[test]
 fn every_corpus_is_replayed() {
-    for (name, target) in FUZZ_TARGETS {
-        test_support::replay_corpus(name, *target);
-    }
+    test_support::replay_corpora(FUZZ_TARGETS);
 }

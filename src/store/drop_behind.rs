@@ -5,7 +5,7 @@
 
 use std::{fs::File, num::NonZeroU64};
 
-use crate::base::platform;
+use ipfs_kit_base::platform;
 
 /// Bytes at the start of a download that stay cached, so that small downloads are read back from
 /// memory.

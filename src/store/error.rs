@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use crate::base::{HasKind, Kind, units::format_size};
+use ipfs_kit_base::{HasKind, Kind, units::format_size};
 
 /// Errors of this module.
 #[derive(Debug, thiserror::Error)]
@@ -145,7 +145,6 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    #[doc(hidden)]
     pub fn tier(kind: Kind, message: impl Into<String>) -> StoreError {
         StoreError::Tier {
             kind,
@@ -154,7 +153,6 @@ impl StoreError {
     }
 
     /// Converts an I/O error of the operation `doing`; a full disk has its own variant.
-    #[doc(hidden)]
     pub fn io(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -165,7 +163,6 @@ impl StoreError {
     }
 
     /// A copy of the error, for another caller that shared the operation.
-    #[doc(hidden)]
     pub fn duplicate(&self) -> StoreError {
         let copy = |e: &io::Error| {
             e.raw_os_error().map_or_else(

@@ -9,8 +9,9 @@ use std::{
 
 use rustix::fs::{FlockOperation, flock, fstatvfs};
 
+use ipfs_kit_base::platform;
+
 use super::StoreError;
-use crate::base::platform;
 
 /// Limit on the bytes read from a small file (keys, ids, versions).
 const MAX_SMALL_BYTES: u64 = 64 * 1024;

@@ -7,14 +7,15 @@ use std::{
 
 use data_encoding::BASE32_NOPAD;
 
+use ipfs_kit_base::Keypair;
+
 use super::{
     StoreError,
     files::{make_dir, read_small, sync_dir, write_atomic},
 };
-use crate::base::Keypair;
 
 /// Longest key name, in bytes: the encoded file name must fit.
-pub const MAX_KEY_NAME_BYTES: usize = 128;
+pub(crate) const MAX_KEY_NAME_BYTES: usize = 128;
 /// The reserved name of the node's identity key.
 pub const OWN_KEY: &str = "self";
 /// File name extension of keys.
@@ -115,7 +116,6 @@ impl Keys {
     }
 
     /// Renames a key, and replaces one that has the new name; durable on return.
-    #[doc(hidden)]
     pub fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {
         let renamed = fs::rename(self.path(from)?, self.path(to)?);
         renamed
@@ -124,7 +124,6 @@ impl Keys {
     }
 
     /// Removes a key; durable on return.
-    #[doc(hidden)]
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         fs::remove_file(self.path(name)?)
             .and_then(|()| sync_dir(&self.dir))

@@ -44,7 +44,6 @@ pub struct Migration {
 impl Repo {
     /// Changes the layout version, so that programs without support for archived blocks refuse the
     /// repo. Blocking.
-    #[doc(hidden)]
     pub fn allow_stubs(&self) -> Result<(), StoreError> {
         write_atomic(&self.dir().join(VERSION_FILE), LAYOUT_WITH_STUBS.as_bytes())
             .map_err(StoreError::io("migrating the repo"))
@@ -85,7 +84,7 @@ fn migrate(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, Sto
 
 fn run(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, StoreError> {
     let newest = steps.last().map_or(1, |step| step.from + 1);
-    debug_assert!(steps.iter().zip(1..).all(|(step, from)| step.from == from));
+    assert!(steps.iter().zip(1..).all(|(step, from)| step.from == from));
     let to = to.unwrap_or(newest);
     if to == 0 || to > newest {
         let reason = format!("unknown layout version {to}: expected 1 to {newest}");
@@ -154,7 +153,7 @@ mod tests {
     use std::{cell::Cell, fs};
 
     use super::*;
-    use crate::store::files::sync_dir;
+    use crate::files::sync_dir;
 
     thread_local! {
         /// Lines until a simulated crash.

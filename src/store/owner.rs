@@ -1,7 +1,11 @@
 //! Keeps root from writing into the repo of another user, whose daemon could not open the new
-//! files.
+//! files, and other accounts from reading it.
 
-use std::{os::unix::fs::MetadataExt, path::Path};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt, PermissionsExt},
+    path::Path,
+};
 
 use super::{
     StoreError,
@@ -65,4 +69,27 @@ pub fn check_owner(dir: &Path) -> Result<(), StoreError> {
         dir,
         format!("{reason}. Run this command as that user: {command} …"),
     ))
+}
+
+/// Takes the access to a repo's folder from other accounts, because the folder may be older than the
+/// repo, and databases and logs in it follow the umask. A group that may write there is trusted.
+pub(super) fn close_to_others(dir: &Path) {
+    const GROUP_WRITES: u32 = 0o030;
+
+    let Ok(mode) = dir.metadata().map(|found| found.mode()) else {
+        return;
+    };
+    let untrusted = if mode & GROUP_WRITES == GROUP_WRITES {
+        0o007
+    } else {
+        0o077
+    };
+    if mode & untrusted == 0 {
+        return;
+    }
+
+    if let Err(error) = fs::set_permissions(dir, fs::Permissions::from_mode(mode & !untrusted)) {
+        let dir = dir.display();
+        warn!(%error, "other accounts can read this repo; run `chmod o= {dir}` as its owner");
+    }
 }

@@ -12,16 +12,17 @@ use std::{
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 
+use ipfs_kit_base::{Cid, Keypair, PeerId, cid, random};
+
 use super::{
     Batch, Blocks, Durability, Kv, Pins, Recovered, StoreError, Wal,
     files::{Lock, check_name, make_dir, read_small, write_atomic},
     kv::{RedbKv, SledKv, WriteBehind},
     migrate,
-    owner::check_owner,
+    owner::{check_owner, close_to_others},
     verify::names,
     wal::WeakWal,
 };
-use crate::base::{Cid, Keypair, PeerId, cid, random};
 
 /// Default size of the block cache, in bytes.
 pub const BLOCK_CACHE_BYTES: u64 = 16 << 20;
@@ -274,7 +275,7 @@ impl Repo {
     /// Sets the MFS root; durable on return. Everything below it must be durable already.
     pub async fn set_files_root(&self, root: Cid) -> Result<(), StoreError> {
         let state = Arc::clone(&self.inner.state);
-        let task = crate::base::spawn_blocking(move || {
+        let task = ipfs_kit_base::spawn_blocking(move || {
             let mut batch = Batch::new();
             batch.put(ROOTS, FILES_KEY, root.to_bytes());
             state.commit(batch, Durability::Immediate)
@@ -324,7 +325,6 @@ impl Repo {
     }
 
     /// Opens the write-ahead log `raft/NAME`; an error if it is open already.
-    #[doc(hidden)]
     pub fn open_wal(&self, name: &str) -> Result<(Wal, Recovered), StoreError> {
         check_name(name)?;
         let mut wals = self.inner.wals.lock();
@@ -342,7 +342,6 @@ impl Repo {
     }
 
     /// Whether the write-ahead log `raft/NAME` or the redb file `NAME.redb` is open.
-    #[doc(hidden)]
     pub fn is_raft_open(&self, name: &str) -> bool {
         let wals = self.inner.wals.lock();
         let kvs = self.inner.kvs.lock();
@@ -352,7 +351,6 @@ impl Repo {
 
     /// Deletes the redb file `NAME.redb` and the folder `raft` with the log `NAME`; an error while
     /// one of them is open.
-    #[doc(hidden)]
     pub fn remove_raft(&self, name: &str) -> Result<(), StoreError> {
         check_name(name)?;
         if self.is_raft_open(name) {
@@ -385,7 +383,6 @@ impl Repo {
     }
 
     /// As [`Repo::open_kv`], with other sizes of the page cache and of each write-behind buffer.
-    #[doc(hidden)]
     pub fn open_kv_sized(
         &self,
         name: &str,
@@ -424,7 +421,7 @@ impl Repo {
         };
         let state = Arc::clone(&self.inner.state);
         let soft = Arc::clone(&self.inner.soft);
-        let flush = crate::base::spawn_blocking(move || {
+        let flush = ipfs_kit_base::spawn_blocking(move || {
             for kv in kvs.into_iter().chain([state, soft]) {
                 if let Err(e) = kv.sync() {
                     warn!(error = %e, "failed to flush a key-value store");
@@ -457,6 +454,7 @@ fn prepare(dir: &Path) -> Result<Prepared, StoreError> {
 
     check_owner(dir)?;
     make_dir(dir).map_err(&io)?;
+    close_to_others(dir);
     let lock = Lock::take(dir)?;
     let created = read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none();
     if !created {

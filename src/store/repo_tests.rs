@@ -6,11 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ipfs_kit_base::{Block, Cid, Codec, Hash};
+
 use super::{
     Batch, Durability, NewBlock, PinKind, Repo, StoreError, StoreOptions,
     repo::{ID_FILE, KEY_FILE, LAYOUT, VERSION_FILE},
 };
-use crate::base::{Block, Cid, Codec, Hash};
 
 fn open(dir: &Path) -> Result<Repo, StoreError> {
     let small = StoreOptions {

@@ -2,12 +2,14 @@
 
 use std::{fs, io, path::Path};
 
+use ipfs_kit_base::Cid;
+
 use super::{
     Keys, Repo, StoreError,
     repo::{ID_FILE, KEY_FILE, STATE_FILE, VERSION_FILE, check_version, decode_id, read_key},
     wal,
 };
-use crate::{base::Cid, store::files::read_small};
+use crate::files::read_small;
 
 /// A corrupt or missing file or block.
 #[derive(Clone, Debug, PartialEq, Eq)]

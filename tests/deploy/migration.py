@@ -1,4 +1,4 @@
-"""Moves the copies out of the released Compose file's anonymous volumes as docs/guides/upgrading.md says. Run by cluster.sh."""
+"""Moves the copies out of the released Compose file's anonymous volumes as CHANGELOG.md says. Run by cluster.sh."""
 
 import specs
 from deployment import FOLDER, assert_kept, await_healthy, docker_network, passed, remove, retire, start, stop, store

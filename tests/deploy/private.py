@@ -1,4 +1,4 @@
-"""Founds a private cluster under Compose and the chart as the guides say, and reads from its gateways. Run by cluster.sh."""
+"""Founds a cluster with the defaults of Compose and the chart, and reads from its gateways. Run by cluster.sh."""
 
 from http.client import HTTPConnection, HTTPResponse
 
@@ -24,8 +24,7 @@ def assert_private(master: Container, gateway: Container) -> None:
 
 def main() -> None:
     network = kubernetes_network()
-    (FOLDER / ".env").write_text("IPFS_KIT_CLUSTER_PRIVATE=true\n")
-    services = list(specs.compose(FOLDER, variables=FOLDER / ".env"))
+    services = list(specs.compose(FOLDER))
     # The Compose file opens no gateway, so a worker's stands in.
     services[-1].env["IPFS_KIT_GATEWAY_ADDRESS"] = f"0.0.0.0:{PORT}"
     members = start(services, network)
@@ -34,7 +33,7 @@ def main() -> None:
     stop(members)
     passed("Compose: a worker's gateway needs a token")
 
-    *members, gateway = start(chart("master.settings.cluster.private=true", "gateway.replicas=1").pods(), network)
+    *members, gateway = start(chart("gateway.replicas=1").pods(), network)
     await_healthy(members)
     assert_private(members[0], gateway)
     passed("chart: the gateway is ready, and needs a token")

@@ -19,6 +19,7 @@ VALUES = [
     "worker.envFrom[0].secretRef.name=s3",
     "worker.volumes[0].name=inputs,worker.volumes[0].persistentVolumeClaim.claimName=inputs",
     "worker.volumeMounts[0].name=inputs,worker.volumeMounts[0].mountPath=/inputs",
+    "master.settings.cluster.private=false",
     "gateway.replicas=1",
     "gateway.tlsSecret=tls",
 ]

@@ -41,8 +41,6 @@ const IMPURE: &[(&str, &str)] = &[
 struct Source {
     /// Path from the repository's root, with forward slashes.
     path: String,
-    /// The module's folder (`base`, `dag`, …); `None` for `lib.rs` and `main.rs`.
-    folder: Option<String>,
     /// The full text.
     text: String,
     /// The text without comments, line by line.
@@ -77,41 +75,45 @@ fn messages_name_commands_as_the_help_shows_them() {
 #[test]
 fn imports_follow_the_layers() {
     let layers = layers();
+    let other_crate = regex::Regex::new(r"\bipfs_kit_(\w+)::").unwrap();
     let mut violations = Vec::new();
+
     for file in sources() {
-        let Some(folder) = &file.folder else { continue };
-        let Some(layer) = layers.get(folder) else {
+        let folders: Vec<&str> = file.path.split('/').skip(1).collect();
+        let [own, below, ..] = folders[..] else {
+            continue;
+        };
+        if !layers.contains_key(own) {
             violations.push(format!(
-                "{}: folder `{folder}` has no row in docs/architecture.md; add one in its layer",
+                "{}: `{own}` has no row in docs/architecture.md; add one in its layer",
                 file.path
             ));
             continue;
-        };
+        }
 
-        for (line, name) in crate_paths(&file.code) {
-            let Some(other) = layers.get(&name) else {
-                continue;
-            };
-            if &name == folder || other < layer {
-                continue;
-            }
-
-            let why = if other == layer {
-                format!(
-                    "`{folder}` and `{name}` are both in layer {layer} and must not import each \
-                     other; let the layer above connect them, or move what both need to a \
-                     lower one"
-                )
+        let crates = other_crate.captures_iter(&file.product);
+        let mut imports = Vec::from_iter(crates.map(|name| (own.to_owned(), name[1].to_owned())));
+        let is_crate = root().join("src").join(own).join("Cargo.toml").exists();
+        imports.extend(crate_paths(&file.code).into_iter().map(|(_, name)| {
+            if is_crate {
+                (format!("{own}/{below}"), format!("{own}/{name}"))
             } else {
-                format!(
-                    "`{name}` is in layer {other}, above `{folder}` in layer {layer}; pass it \
-                     in as a trait or a value, or move what is needed to a lower layer"
-                )
-            };
-            violations.push(format!(
-                "{}:{line}: imports crate::{name}, but {why}",
-                file.path
-            ));
+                (own.to_owned(), name)
+            }
+        }));
+
+        for (from, to) in imports {
+            if let (Some(from_layer), Some(to_layer)) = (layers.get(&from), layers.get(&to))
+                && from != to
+                && to_layer >= from_layer
+                && !file.path.ends_with("/test_member.rs")
+            {
+                violations.push(format!(
+                    "{}: imports `{to}`, which is not below `{from}`; pass it in as a trait or a \
+                     value, or move what is needed to a lower layer",
+                    file.path
+                ));
+            }
         }
     }
 
@@ -119,26 +121,10 @@ fn imports_follow_the_layers() {
 }
 
 #[test]
-fn every_file_is_in_a_module() {
-    let layers = layers();
-    assert!(
-        layers.len() >= 12,
-        "the table of layers in docs/architecture.md lost rows; it names {} folders",
-        layers.len()
-    );
-
-    let mut violations = Vec::new();
-    for file in sources() {
-        let is_crate_root = file.path.ends_with("/lib.rs") || file.path == "src/main.rs";
-        if file.folder.is_none() && !is_crate_root {
-            violations.push(format!(
-                "{}: lies beside the folders; move it into the one it belongs to",
-                file.path
-            ));
-        }
+fn every_layer_names_a_folder() {
+    for folder in layers().keys() {
+        assert!(root().join("src").join(folder).is_dir(), "{folder}");
     }
-
-    assert_no_violations(violations);
 }
 
 #[test]
@@ -265,7 +251,7 @@ fn all_crates_log_below_one_target() {
 
     let violations = sources()
         .into_iter()
-        .filter(|file| file.path != "src/common/base/log.rs" && direct.is_match(&file.product))
+        .filter(|file| file.path != "src/base/log.rs" && direct.is_match(&file.product))
         .map(|file| format!("{}: use the macros of base::log, not tracing's", file.path));
     assert_no_violations(violations.collect());
 }
@@ -297,7 +283,9 @@ fn test_support_has_every_dependency() {
 /// Each crate replays the corpora of its own targets, so none of them would notice a spare one.
 #[test]
 fn every_corpus_has_a_fuzz_target() {
-    let crate_roots = sources().into_iter().filter(|file| file.folder.is_none());
+    let crate_roots = sources()
+        .into_iter()
+        .filter(|file| file.path.ends_with("/lib.rs"));
     let code: String = crate_roots.map(|file| file.code).collect();
 
     for corpus in fs::read_dir(root().join("fuzz/corpus")).unwrap() {
@@ -313,10 +301,7 @@ fn every_corpus_has_a_fuzz_target() {
 #[test]
 fn only_the_platform_module_reads_proc() {
     // Programs of tasks are refused on macOS.
-    let exempt = [
-        "src/common/base/platform/linux/",
-        "src/services/work/process/",
-    ];
+    let exempt = ["src/base/platform/linux/", "src/worker/process/"];
 
     let mut violations = Vec::new();
     for file in sources()
@@ -351,12 +336,7 @@ fn ids_are_decoded_within_a_limit() {
         r"multibase::decode|Base(10|36|58)[[:word:]]*\.decode\(".to_owned(),
     ];
     let unlimited = regex::Regex::new(&unlimited.join("|")).unwrap();
-    let exempt = [
-        "src/common/base/id_text.rs",
-        "tests.rs",
-        "vectors.rs",
-        "fuzz.rs",
-    ];
+    let exempt = ["src/base/id_text.rs", "tests.rs", "vectors.rs", "fuzz.rs"];
 
     let mut violations = Vec::new();
     for file in sources()
@@ -462,6 +442,7 @@ fn restricted_dependencies() -> Vec<RestrictedDependency> {
 fn sources() -> Vec<Source> {
     let mut out = Vec::new();
     walk(&root().join("src"), &mut out);
+    out.retain(|file| file.path != "src/build.rs");
     assert!(!out.is_empty(), "no sources found under src");
     out
 }
@@ -489,7 +470,6 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
                 .to_string_lossy()
                 .replace('\\', "/");
             let parts: Vec<&str> = relative.split('/').collect();
-            let folder = module_of(&parts[1..]);
 
             let code = strip_comments(&text);
             let is_test =
@@ -502,24 +482,11 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
 
             out.push(Source {
                 path: relative,
-                folder,
                 text,
                 code,
                 product,
             });
         }
-    }
-}
-
-/// The module of a file, from its path below `src`. A folder there is one module if it has a
-/// `mod.rs`, and otherwise a crate of several.
-fn module_of(parts: &[&str]) -> Option<String> {
-    let is_module = root().join("src").join(parts[0]).join("mod.rs").exists();
-    match parts {
-        [_, "lib.rs"] => None,
-        [module, _, ..] if is_module => Some(module.to_string()),
-        [_, module, _, ..] => Some(module.to_string()),
-        _ => None,
     }
 }
 

@@ -320,7 +320,7 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
     );
     assert_eq!(daemon.ok(&["cat", HELLO]), b"hello world\n");
 
-    // The flag overrides the environment variable.
+    // Both flags override the environment variable.
     let named = |flags: &[&str]| -> Value {
         let mut id = binary();
         id.env("IPFS_KIT_API_URL", &unrelated.api)
@@ -330,7 +330,7 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
             .args(["id", "--format", "json"]);
         serde_json::from_slice(&id.output().unwrap().stdout).unwrap()
     };
-    assert_eq!(named(&[])["id"], unrelated.peer.as_str());
+    assert_eq!(named(&[])["id"], daemon.peer.as_str());
     assert_eq!(
         named(&["--api-url", &daemon.api])["id"],
         daemon.peer.as_str()
@@ -679,7 +679,7 @@ fn a_single_node_cluster_has_the_documented_responses() {
     let left = token["expires_ms"]
         .as_u64()
         .unwrap()
-        .saturating_sub(ipfs_kit::base::time::unix_ms());
+        .saturating_sub(ipfs_kit_base::time::unix_ms());
     assert!(
         (23 * 3_600_000..=24 * 3_600_000).contains(&left),
         "a day when nothing is said: {token}"
@@ -870,7 +870,10 @@ fn a_daemon_rejects_garbage_and_oversized_requests() {
 
 #[test]
 fn get_never_writes_outside_its_output() {
-    use ipfs_kit::dag::{pb::PbLink, pb::PbNode, unixfs, unixfs::UnixFs};
+    use ipfs_kit_base::dag::{
+        pb::{PbLink, PbNode},
+        unixfs::{self, UnixFs},
+    };
 
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::shared();
@@ -880,7 +883,7 @@ fn get_never_writes_outside_its_output() {
         node.data = data.map(|d| d.to_vec().into());
         node.filesize = data.map(|d| d.len() as u64);
         let links = links.iter().map(|(name, cid)| PbLink {
-            cid: ipfs_kit::base::cid::parse(cid).unwrap(),
+            cid: ipfs_kit_base::cid::parse(cid).unwrap(),
             name: name.as_bytes().to_vec(),
             tsize: 1,
         });

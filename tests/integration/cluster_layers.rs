@@ -5,8 +5,6 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 /// The layer of a folder that the table does not list.
 const FEATURES: u32 = 5;
-/// `mod.rs` and `api` together are the public handle.
-const HANDLE: &str = "api";
 
 fn layers(root: &Path) -> BTreeMap<String, u32> {
     let page = fs::read_to_string(root.join("docs/internals/cluster.md")).unwrap();
@@ -40,15 +38,15 @@ fn paths(code: &str) -> Vec<String> {
     found
 }
 
-/// The child of `cluster` that a path names, from a module `depth` levels below `cluster`.
+/// The child of the crate that a path names, from a module `depth` levels below its root.
 fn target(path: &str, depth: usize) -> Option<&str> {
-    path.strip_prefix("crate::cluster::")
+    path.strip_prefix("crate::")
         .or(path.strip_prefix(&"super::".repeat(depth)))?
         .split("::")
         .next()
 }
 
-/// The files below `dir` without tests, each with a child of `cluster` that it names.
+/// The files below `dir` without tests, each with a child of the crate that it names.
 fn imports(dir: &Path, depth: usize, found: &mut Vec<(String, String)>) {
     for file in fs::read_dir(dir)
         .unwrap()
@@ -87,14 +85,11 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
         "{layers:?}"
     );
 
-    // A name that is not a folder is defined or re-exported by `mod.rs`.
-    let layer = |name: &str| {
-        let folder = if dir.join(name).is_dir() {
-            name
-        } else {
-            HANDLE
-        };
-        *layers.get(folder).unwrap_or(&FEATURES)
+    // A name that is not a folder is re-exported by `lib.rs`, for other crates only.
+    let layer = |name: &str| match layers.get(name) {
+        Some(layer) => *layer,
+        None if dir.join(name).is_dir() => FEATURES,
+        None => u32::MAX,
     };
 
     for name in fs::read_dir(&dir)
@@ -102,10 +97,7 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
     {
         let is_of_package = name == "Cargo.toml" || name.starts_with("LICENSE");
-        if is_of_package
-            || ["lib.rs", "mod.rs", "compat.rs", "fuzz.rs", "tests", HANDLE]
-                .contains(&name.as_str())
-        {
+        if is_of_package || ["lib.rs", "fuzz.rs"].contains(&name.as_str()) {
             continue;
         }
         assert!(
@@ -131,7 +123,7 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
 #[test]
 fn nested_relative_and_inline_paths_are_found() {
     let found = paths(
-        "use crate::{base::A, cluster::{pins::{B}, C as X}}; use super::D; fn f() { \
+        "use crate::{pins::{B}, C as X}; use base::A; use super::D; fn f() { \
          super::super::tasks::e() }",
     );
     assert_eq!(

@@ -8,8 +8,10 @@ use std::{
     process::{Command, Output},
 };
 
+use ipfs_kit_base::PeerId;
+use ipfs_kit_config::{Config, keys::KEYS};
+
 use crate::common::{Daemon, Start, binary};
-use ipfs_kit::{Config, base::PeerId, config::keys::KEYS};
 use serde_json::Value;
 
 /// The table of `docs/reference/configuration.md`, generated from the code.
@@ -255,18 +257,10 @@ fn settings_are_set_shown_and_checked() {
     )
     .unwrap();
     assert_eq!(sandbox.ok(&["config", "get", "swarm.connections"]), "80\n");
-    assert_eq!(
-        sandbox.ok(&["config", "get", "storage.segment_size"]),
-        "256MiB\n"
-    );
 
     sandbox.ok(&["config", "set", "role", "worker"]);
-    let json = fs::read_to_string(sandbox.folder.path().join("work/ipfs_config.json")).unwrap();
-    assert_eq!(
-        json,
-        "{\"swarm\": {\"connections\": 80}, \"role\": \"worker\"}"
-    );
-    assert_eq!(fs::read_to_string(&file).unwrap(), text);
+    let changed = fs::read_to_string(&file).unwrap();
+    assert_eq!(changed, format!("{text}role: worker\n"));
 
     // Invalid values are reported, and nothing is written.
     assert!(
@@ -279,10 +273,7 @@ fn settings_are_set_shown_and_checked() {
         text.contains("no setting 'swarm.conections'; did you mean 'swarm.connections'"),
         "{text}"
     );
-    assert_eq!(
-        fs::read_to_string(sandbox.folder.path().join("work/ipfs_config.json")).unwrap(),
-        json
-    );
+    assert_eq!(fs::read_to_string(&file).unwrap(), changed);
 
     fs::write(&file, "swarm:\n  connections: 0\n  connectoins: 5\n").unwrap();
     let named = file.to_str().unwrap();
@@ -618,7 +609,7 @@ fn a_member_joins_with_the_address_and_token_in_its_settings() {
 
     // The size of the block cache depends on the role.
     let cache = |daemon: &Daemon| -> u64 {
-        let client = ipfs_kit::Client::connect(&daemon.api).unwrap();
+        let client = ipfs_kit_client::Client::connect(&daemon.api).unwrap();
         let text = tokio::runtime::Runtime::new()
             .unwrap()
             .block_on(client.metrics())

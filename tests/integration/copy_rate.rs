@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use ipfs_kit::base::time;
+use ipfs_kit_base::time;
 
 use crate::common::{Cluster, sample_until};
 

@@ -18,11 +18,12 @@ use std::{
     time::Duration,
 };
 
+use ipfs_kit_client::Client;
+
 use crate::common::{
     Cluster, Daemon, Random, Start, binary, eventually, files_below, loudly, noise, text_at, until,
     voter_count, with_role,
 };
-use ipfs_kit::Client;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -262,7 +263,7 @@ fn killed_while_writing(collected: bool) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let repo =
-            ipfs_kit::store::Repo::open(&repo, ipfs_kit::store::StoreOptions::default()).unwrap();
+            ipfs_kit_store::Repo::open(&repo, ipfs_kit_store::StoreOptions::default()).unwrap();
         assert!(
             repo.blocks().damage().is_empty(),
             "{:?}",

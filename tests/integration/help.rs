@@ -480,9 +480,15 @@ impl World {
             ["pin", "update"] => vec![vec!["pin", "rm", second]],
             ["meta", "get" | "rm"] => vec![vec!["meta", "put", folder, "--tag", "draft"]],
             ["block", "rm"] => vec![vec!["pin", "rm", folder, file]],
-            ["dataset" | "model", "status"] => vec![
+            ["dataset" | "model"] | ["dataset" | "model", "push" | "status"] => vec![
                 vec!["dataset", "push", "pets", "photos"],
-                vec!["model", "push", "classifier", "project"],
+                vec![
+                    "model",
+                    "push",
+                    "classifier",
+                    "project",
+                    "--alias=production",
+                ],
             ],
             ["dataset" | "model", ..] => vec![
                 vec!["dataset", "push", "pets", folder],

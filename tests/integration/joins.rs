@@ -2,12 +2,11 @@
 
 use std::{fs, net::TcpListener, path::Path, sync::Arc, time::Duration};
 
+use ipfs_kit_base::{Keypair, Tasks};
+use ipfs_kit_cluster::rpc;
+use ipfs_kit_net::{Class, MemoryDhtStore, Net, NetOptions};
+
 use crate::common::{Cluster, Daemon, Start, binary, host_and_port, timed, until, with_role};
-use ipfs_kit::{
-    base::{Keypair, Tasks},
-    cluster::rpc,
-    net::{Class, MemoryDhtStore, Net, NetOptions},
-};
 use rustix::process::Signal;
 
 fn founder(folder: &Path, namespace: &str) -> Daemon {

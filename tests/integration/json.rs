@@ -602,11 +602,9 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("pin verify", &["--verbose"]);
     let lost = text_at(&run("add", &["--no-pin", &format!("{tree}/b")]), "cid");
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let repo = ipfs_kit::store::Repo::open(
-            Path::new(base[1]),
-            ipfs_kit::store::StoreOptions::default(),
-        )
-        .unwrap();
+        let repo =
+            ipfs_kit_store::Repo::open(Path::new(base[1]), ipfs_kit_store::StoreOptions::default())
+                .unwrap();
         repo.blocks()
             .remove(vec![lost.parse().unwrap()])
             .await
@@ -766,7 +764,8 @@ fn backups_with_content(printed: &mut Printed, master: &Daemon, at: &dyn Fn(&str
 fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let settings = write_file(
         &at("settings.yaml"),
-        "tasks: {handlers: [fail=/bin/false], program_authors: [self], program_sandbox: false}\n",
+        "tasks: {handlers: {fail: {command: [/bin/false], sandbox: false}}, \
+         program_authors: [self], program_sandbox: false}\n",
     );
     let extra = vec!["--config", settings.as_str()];
     let start = Start {
@@ -852,6 +851,24 @@ fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     );
     assert_eq!(job("job cancel", &[&id])["state"], "cancelled");
     assert_eq!(job("job rm", &[&id])["removed"][0], id);
+
+    let mut last_job = || {
+        let id = text_at(&job("job ls", &[])["jobs"][0], "id");
+        job("job wait", &[&id]);
+        job("job status", &[&id])
+    };
+    lonely.ok(&["job", "run", "hash", "--over", &over, "--only", "one"]);
+    assert_eq!(last_job()["only"], "one");
+
+    let created = lonely.json(&["auth", "create", "submitter", "--scope", "read,tasks"]);
+    let submitted = binary()
+        .env("IPFS_KIT_API_TOKEN", text_at(&created, "token"))
+        .args(["--api-url", &lonely.api])
+        .args(["job", "run", "hash", "--over", &over, "--detach"])
+        .output()
+        .unwrap();
+    assert!(submitted.status.success(), "{submitted:?}");
+    assert_eq!(last_job()["token"], "submitter");
 
     // It waits for the first worker that runs it.
     let waiting = text_at(&lonely.json(&["task", "submit", "render"]), "id");
@@ -1052,7 +1069,11 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             format!(r#"{{"cid": "{added}", "name": "flat"}}"#),
         )],
     );
-    run(worker, "cluster pin update", &[&added, &added, "--wait"]);
+    run(
+        worker,
+        "cluster pin update",
+        &[&added, &added, "--name", "flat", "--wait"],
+    );
 
     let key = text_at(
         &master.json(&["auth", "create", "pinner", "--scope", "pinning"]),

@@ -187,7 +187,7 @@ async fn a_node_has_names_a_gateway_and_datasets() {
 async fn a_client_has_names_a_gateway_and_datasets() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start_daemon(&folder.path().join("repo"));
-    daemon.ok(&["cluster", "init"]);
+    daemon.ok(&["cluster", "init", "--public"]);
     let client = Client::connect(&daemon.api).unwrap();
     let page = add_page(&client).await;
 
@@ -286,7 +286,8 @@ async fn the_gateway_of_a_private_node_needs_a_link_or_a_token() {
 
     let url = format!("{gateway}/ipfs/{page}");
     let bearer = |token: &str| format!("Authorization: Bearer {token}\r\n");
-    assert_eq!(http_get(&url, "").await.0, 401);
+    assert_eq!(http_get(&url, "").await.0, 200);
+    assert_eq!(http_get(&url, "Via: 1.1 proxy\r\n").await.0, 401);
     assert_eq!(http_get(&url, &bearer("wrong")).await.0, 401);
     assert_eq!(http_get(&url, &bearer(token)).await.0, 200);
 

@@ -10,8 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::Client;
+
 use crate::common::{Cluster, Daemon, Start, eventually, until};
-use ipfs_kit::{base::time, http::Client};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

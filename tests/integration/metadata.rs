@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ipfs_kit::base::{Block, Codec, Hash};
+use ipfs_kit_base::{Block, Codec, Hash};
 
 use crate::common::{Cluster, Daemon, Start, run_on, text_at, until};
 

@@ -311,7 +311,7 @@ fn content_of_daemon(daemon: &Daemon) -> RepoContent {
     content(|args| daemon.text(args))
 }
 
-fn unpack(name: &str, to: &Path) {
+pub fn unpack(name: &str, to: &Path) {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/fixtures")
         .join(name);
@@ -344,7 +344,7 @@ const KUBO_PINS: [&str; 5] = [
     "bafkreibmrmenuxhgaomod4m26ds5ztdujxzhjobgvpsyl2v2ndcskq2iay recursive last of all",
     "bafyreihbwawyybg7dmzutgl2br4nlar7nerzn75a7k4tq5kkt3clxf53lm recursive",
 ];
-const KUBO_TREE: &str = "QmezWANk5sR6s5YYxBJPknZTmrn5XFtQs3LHkpNHEb3wPW";
+pub const KUBO_TREE: &str = "QmezWANk5sR6s5YYxBJPknZTmrn5XFtQs3LHkpNHEb3wPW";
 const KUBO_FILES: &str = "QmZZULKb3CA3czYqzFyU875TmSoyxDip2mAUxfmmrBk4dn";
 const KUBO_ID: &str = "12D3KooWRkdQ86bx6K6FQusWe5srW6XBH94VBBj6vYkWGMZQ99wT";
 

@@ -153,34 +153,17 @@ fn a_file_that_the_first_node_reads_is_changed_only_by_its_name() {
     let Some(home) = Home::with_two_repos() else {
         return;
     };
-    fs::write(home.path("ipfs_config.yaml"), "").unwrap();
+    let file = "second/config.yaml";
+    fs::write(home.path(file), "").unwrap();
+    home.start(FIRST, &format!("--config {file} {ON_FREE_PORTS}"))
+        .stop();
 
     let set = "--repo second config set storage.max 10MiB";
     assert!(home.fails(set).contains("reads it too"));
-    assert_eq!(home.read("ipfs_config.yaml"), "");
+    assert_eq!(home.read(file), "");
 
-    home.ok(&format!("--config ipfs_config.yaml {set}"));
-    assert!(home.read("ipfs_config.yaml").contains("10MiB"));
-}
-
-#[test]
-fn an_exported_address_does_not_replace_the_named_repo_in_silence() {
-    let Some(home) = Home::with_two_repos() else {
-        return;
-    };
-    let first = home.start(FIRST, ON_FREE_PORTS);
-    let run = |line| {
-        home.command(line)
-            .env("IPFS_KIT_API_URL", &first.api)
-            .output()
-            .unwrap()
-    };
-
-    let conflict = "overrides `--repo second`";
-    assert!(stderr_of(run("--repo second config Datastore.StorageMax 2GiB")).contains(conflict));
-    assert!(home.read(FIRST_FILE).contains("50GB"));
-    assert!(String::from_utf8_lossy(&run("--repo second id").stderr).contains(conflict));
-    assert_eq!(run("--repo .ipfs_kit id").stderr, b"");
+    home.ok(&format!("--config {file} {set}"));
+    assert!(home.read(file).contains("10MiB"));
 }
 
 /// The addresses of a daemon's API, gateway and swarm.

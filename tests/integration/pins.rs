@@ -3,10 +3,11 @@
 
 use std::{io::Write, path::Path};
 
+use ipfs_kit_client::Client;
+
 use crate::common::{
     Daemon, Start, host_and_port, require, run_with_input, text_at, with_rising_limit,
 };
-use ipfs_kit::Client;
 use serde_json::{Value, json};
 
 /// Adds a directory of three files without a pin; returns the CIDs of the directory and of its
@@ -433,7 +434,7 @@ async fn an_interrupted_pin_resumes() {
 
     let whole = Client::connect(&source.api).unwrap();
     let root = whole.block_get(&cid).await.unwrap();
-    let leaves: Vec<String> = ipfs_kit::dag::links(&cid.parse().unwrap(), &root)
+    let leaves: Vec<String> = ipfs_kit_base::dag::links(&cid.parse().unwrap(), &root)
         .unwrap()
         .iter()
         .map(ToString::to_string)

@@ -48,7 +48,7 @@ fn close(master: &Daemon) {
 
 #[test]
 fn a_running_cluster_closes_and_opens_again() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = Cluster::start_public(1, 1);
     let master = &cluster.masters[0];
     let worker = &cluster.workers[0];
     let outsider = start(&master.repo.with_file_name("outsider"), None);
@@ -74,7 +74,9 @@ fn a_running_cluster_closes_and_opens_again() {
             .fails(&["cluster", "config", "rollback", "0"])
             .contains("would open")
     );
-    master.ok(&["cluster", "config", "set", "cluster.private", "default"]);
+    let refusal = master.fails_line("cluster config set cluster.private default");
+    assert!(refusal.contains("cluster.private false"), "{refusal}");
+    master.ok(&["cluster", "config", "set", "cluster.private", "false"]);
     await_privacy(worker, "topics");
     assert_eq!(outsider.ok(&["cat", &secret]), b"salaries");
 
@@ -98,21 +100,12 @@ fn a_running_cluster_closes_and_opens_again() {
 fn a_former_member_stays_closed_until_its_own_setting_opens_it() {
     let cluster = Cluster::start(1, 0);
     let outsider = start(&cluster.leecher.repo.with_file_name("outsider"), None);
-    close(&cluster.masters[0]);
     await_privacy(&cluster.leecher, "private");
     let secret = add(&cluster.leecher, "salaries");
     cluster.leecher.ok(&["cluster", "leave"]);
 
     let former = start(&cluster.leecher.kill(), None);
     assert_withheld(&former, &outsider, &secret);
-
-    let export = former.repo.with_file_name("export");
-    assert!(
-        former
-            .json(&["repo", "export", export.to_str().unwrap()])
-            .to_string()
-            .contains("this node is private")
-    );
 
     let opened = start(&former.stop(), Some("false"));
     outsider.ok(&["connect", &opened.address()]);
@@ -153,7 +146,7 @@ fn a_cluster_that_was_founded_privately_is_restored_privately() {
 fn a_private_node_in_a_public_cluster_withholds_its_content_and_opens_an_alert() {
     let folder = tempfile::tempdir().unwrap();
     let master = start(&folder.path().join("master"), None);
-    master.ok(&["cluster", "init"]);
+    master.ok(&["cluster", "init", "--public"]);
     let private = Start {
         env: vec![("IPFS_KIT_CLUSTER_PRIVATE", "true")],
         ..Start::in_namespace("privacy")

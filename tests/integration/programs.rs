@@ -13,8 +13,8 @@ use std::{
 use rustix::process::Signal;
 
 use crate::common::{
-    Daemon, JSON, Start, binary, eventually, http, loudly, require, text_at, until, voter_count,
-    with_rising_limit,
+    Daemon, JSON, Start, binary, eventually, has_sandbox, http, loudly, require, text_at, until,
+    voter_count, with_rising_limit,
 };
 
 /// What the test's program does, by its first argument.
@@ -102,7 +102,7 @@ fn start_with_program(folder: &Path, start: Start) -> Daemon {
         })
         .map(|kind| {
             format!(
-                "    - {kind}=/bin/sh {} {kind} {}\n",
+                "    - {kind}: {{command: [/bin/sh, {}, {kind}, {}], sandbox: false}}\n",
                 program.display(),
                 folder.join(kind).display()
             )
@@ -112,13 +112,16 @@ fn start_with_program(folder: &Path, start: Start) -> Daemon {
     let crlf = folder.join("crlf.sh");
     fs::write(&crlf, "#!/bin/sh\r\ntrue\r\n").unwrap();
     fs::set_permissions(&crlf, PermissionsExt::from_mode(0o755)).unwrap();
-    let lines = format!("{lines}    - crlf={}\n", crlf.display());
+    let lines = format!(
+        "{lines}    - crlf: {{command: [{}], sandbox: false}}\n",
+        crlf.display()
+    );
 
     let settings = folder.join("settings.yaml");
     let limits = "  time_limit: 50s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
     fs::write(
         &settings,
-        format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n"),
+        format!("tasks:\n{limits}  handlers:\n{lines}    - absent: {{command: [/no/such/program], sandbox: false}}\n"),
     )
     .unwrap();
 
@@ -395,6 +398,9 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
 
 #[test]
 fn a_daemon_names_the_handlers_whose_programs_are_missing() {
+    if !has_sandbox() {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
     let mut daemon = binary();
     daemon.arg("--repo").arg(folder.path()).args([
@@ -586,7 +592,7 @@ fn a_program_ends_at_its_time_limit() {
     let settings = folder.path().join("settings.yaml");
     fs::write(
         &settings,
-        "tasks:\n  time_limit: 1s\n  handlers: [slow=sleep 1000]\n",
+        "tasks:\n  time_limit: 1s\n  handlers: {slow: {command: [sleep, 1000], sandbox: false}}\n",
     )
     .unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];

@@ -202,20 +202,22 @@ fn a_gateway_is_reached_through_the_proxy_of_the_environment() {
         let (port, heads) = proxy_to(gateway_of(&server).replace("https://", ""));
 
         let proxy = format!("http://me:secret@127.0.0.1:{port}");
-        let env = [
-            ("HTTPS_PROXY", proxy.as_str()),
-            ("NO_PROXY", "other.test"),
-            ("IPFS_KIT_RETRIEVAL_GATEWAYS", "https://gateway.test"),
-            ("IPFS_KIT_RETRIEVAL_CA_FILE", pem),
-        ];
-        let client = start(folder.path(), "client", &env);
-        assert_eq!(client.ok(&["cat", &cid]), fs::read(pem).unwrap());
+        for variable in ["HTTPS_PROXY", "ALL_PROXY"] {
+            let env = [
+                (variable, proxy.as_str()),
+                ("NO_PROXY", "other.test"),
+                ("IPFS_KIT_RETRIEVAL_GATEWAYS", "https://gateway.test"),
+                ("IPFS_KIT_RETRIEVAL_CA_FILE", pem),
+            ];
+            let client = start(folder.path(), variable, &env);
+            assert_eq!(client.ok(&["cat", &cid]), fs::read(pem).unwrap());
 
-        let head = heads.recv().unwrap();
-        assert_eq!(head[0], "CONNECT gateway.test:443 HTTP/1.1");
-        assert!(
-            head.iter().any(|line| line.ends_with("Basic bWU6c2VjcmV0")),
-            "{head:?}"
-        );
+            let head = heads.recv().unwrap();
+            assert_eq!(head[0], "CONNECT gateway.test:443 HTTP/1.1");
+            assert!(
+                head.iter().any(|line| line.ends_with("Basic bWU6c2VjcmV0")),
+                "{head:?}"
+            );
+        }
     });
 }

@@ -1,9 +1,10 @@
-//! Compatibility tests: repos of released builds open completely, and their masters work together
-//! with current ones.
+//! Compatibility tests: repos of released builds open completely, and the masters of the previous
+//! release work together with current ones.
 //!
 //! `tests/fixtures/released/COMMIT.tar.xz` has the repos of a peer, three masters and a worker,
-//! written by that release; `COMMIT.json` has its output for them. Masters of two builds in one
-//! cluster need the old binary, which `tests/rigs/released.sh` builds.
+//! written by that release; `COMMIT.json` has its output for them. From 25a2ea12 on it also has a
+//! backup with content. Masters of two builds in one cluster need the old binary, which
+//! `tests/rigs/released.sh` builds.
 
 mod backups;
 mod upgrade;
@@ -16,24 +17,22 @@ use std::{
     process::{Command, Output},
 };
 
+use ipfs_kit_cluster::state::{FEATURE_LEVEL, KvTables, StateReader};
+use ipfs_kit_store::{Repo, StoreOptions};
+
 use crate::batches;
 use crate::common::{
-    Daemon, JSON, Start, binary, eventually, http, loudly, program, text_at, until, with_role,
-    write_file,
-};
-use ipfs_kit::{
-    cluster::state::{FEATURE_LEVEL, KvTables, StateReader},
-    store::{Repo, StoreOptions},
+    Daemon, JSON, Start, binary, eventually, http, loudly, released_binary, with_role,
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-pub const RELEASES: [&str; 4] = ["7db4378", "da14d0b", "761b6a5", "cc6e131"];
+const RELEASES: [&str; 5] = ["7db4378", "da14d0b", "761b6a5", "cc6e131", "25a2ea12"];
 
 /// The ports in the members' stored addresses.
 const PORTS: [(&str, u16); 4] = [("m1", 24101), ("m2", 24102), ("m3", 24103), ("w1", 24104)];
 
-pub fn fixture(name: &str) -> PathBuf {
+fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/fixtures/released")
         .join(name)
@@ -306,6 +305,7 @@ fn open_cluster(release: &str) {
     });
     assert_eq!(status["cluster"], expected["status"]["cluster"]);
     assert!(index(&status, "applied") >= index(&expected["status"], "applied"));
+    assert_ne!(status["privacy"], "private", "a cluster keeps its mode");
 
     for daemon in &daemons {
         for task in ["counted", "last"] {
@@ -340,7 +340,11 @@ fn open_cluster(release: &str) {
             .unwrap()];
         let args = [&words[1..], &["--format", "json"]].concat();
         eventually_includes(&format!("{release}: {asked}"), expected, || {
-            daemon.run(&args)
+            let mut out = daemon.run(&args);
+            if asked.ends_with("cluster pin ls") {
+                keep_first_pins(&mut out);
+            }
+            out
         });
     }
 
@@ -367,6 +371,15 @@ fn open_cluster(release: &str) {
 
     for daemon in daemons {
         daemon.stop();
+    }
+}
+
+/// Reduces a list of all pins to the first of each CID, which is what the releases listed.
+fn keep_first_pins(listed: &mut Output) {
+    let mut answer: Value = serde_json::from_slice(&listed.stdout).unwrap_or_default();
+    if let Some(Value::Array(pins)) = answer.get_mut("pins") {
+        pins.dedup_by(|later, first| later["cid"] == first["cid"]);
+        listed.stdout = answer.to_string().into_bytes();
     }
 }
 
@@ -448,24 +461,13 @@ struct Mixed {
 }
 
 impl Mixed {
-    /// An empty cluster; `None`, with a notice, without the old binary.
-    fn new() -> Option<Mixed> {
-        let Ok(released) = std::env::var("IPFS_KIT_RELEASED") else {
-            loudly("SKIPPED: members of two builds together; tests/rigs/released.sh runs them");
-            return None;
-        };
-        Some(Mixed {
+    fn new() -> Mixed {
+        Mixed {
             dir: tempfile::tempdir().unwrap(),
-            released,
+            released: released_binary(),
             settings: Vec::new(),
             swarm: RefCell::default(),
-        })
-    }
-
-    /// Whether the release has private clusters. Spread pins and reclaiming came with them.
-    fn has_privacy(&self) -> bool {
-        let shown = program(&self.released).args(["config", "show"]).output();
-        String::from_utf8_lossy(&shown.unwrap().stdout).contains("cluster.private")
+        }
     }
 
     /// Starts a node of the old or the current build; it joins with `join` unless it is a member.
@@ -602,8 +604,9 @@ fn states_at_one_entry(mixed: &Mixed, masters: &mut [Master]) -> (StoredState, S
 }
 
 #[test]
+#[ignore = "needs a release's binary; tests/rigs/released.sh runs it"]
 fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
-    let Some(mixed) = Mixed::new() else { return };
+    let mixed = Mixed::new();
     // A current master joins the cluster of an old one, and admits another old one.
     let first = mixed.start("a", true, None);
     first.json(&["cluster", "init"]);
@@ -632,23 +635,13 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         work_in_one_request(&new_worker);
     }
 
-    // The first release has level 0, and does not say so.
-    let old_level = masters[0].daemon.json(&["cluster", "status"])["feature_level"]
-        .as_u64()
-        .unwrap_or(0);
+    let status = masters[0].daemon.json(&["cluster", "status"]);
+    let old_level = status["feature_level"].as_u64().unwrap();
     assert!(old_level <= FEATURE_LEVEL.into());
     assert_eq!(
         masters[1].daemon.json(&["cluster", "status"])["feature_level"],
         old_level
     );
-
-    // Old masters would not keep a version's own number of copies.
-    if old_level < 7 {
-        let note = write_file(&mixed.dir.path().join("note"), "text");
-        let error = new_worker.fails(&["dataset", "push", "notes", &note, "--copies", "3"]);
-        assert!(error.contains("upgrade"), "{error}");
-        new_worker.fails(&["dataset", "log", "notes"]);
-    }
 
     let (old_state, new_state) = states_at_one_entry(&mixed, &mut masters);
     assert_eq!(u64::from(old_state.level), old_level);
@@ -660,9 +653,7 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     // A rolling upgrade; the feature level rises after the last master.
     for at in [0, 2] {
         masters[at].daemon.status_when("all vote", |s| {
-            s["leader"].is_string()
-                && voters(3)(s)
-                && s["feature_level"].as_u64().unwrap_or(0) == old_level
+            s["leader"].is_string() && voters(3)(s) && s["feature_level"] == old_level
         });
         work(&masters[1].daemon);
         stop(&mut masters[at].daemon);
@@ -707,134 +698,4 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     masters[2].daemon = mixed.start("c", false, None);
     masters[0].daemon.status_when("all vote again", voters(3));
     work(&masters[2].daemon);
-}
-
-#[test]
-fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_command() {
-    let Some(mixed) = Mixed::new() else { return };
-    let master = mixed.start("master", true, None);
-    master.json(&["cluster", "init"]);
-
-    // Today's command line, after the binary was replaced.
-    for command in [&["doctor"][..], &["task", "list"]] {
-        assert!(
-            master
-                .fails(command)
-                .contains("the daemon may be of an earlier build")
-        );
-    }
-
-    // Both stay: a stopped worker would make the cluster unhealthy.
-    for member in &["worker", "leecher"].map(|role| mixed.start(role, false, Some((&master, role))))
-    {
-        // The default limit of one call is 10 s: the status must not wait for alerts that this
-        // master does not have.
-        assert_eq!(
-            member.json(&["cluster", "status", "--timeout", "8s"])["healthy"],
-            true
-        );
-        for command in [
-            &["task", "list"][..],
-            &["cluster", "alerts"],
-            &["cluster", "config", "show"],
-        ] {
-            let error = member.fails(command);
-            assert!(
-                error.contains(&format!("the member {} runs an earlier", master.peer)),
-                "{error}"
-            );
-            assert!(!error.contains("no leader"), "{error}");
-        }
-    }
-}
-
-#[test]
-fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
-    let Some(mixed) = Mixed::new() else { return };
-    let master = mixed.start("master", false, None);
-    master.json(&["cluster", "init"]);
-    let old = ["old-1", "old-2"].map(|name| mixed.start(name, true, Some((&master, "worker"))));
-
-    let task = master.json(&["task", "submit", "noop", "--wait"]);
-    let error = master.fails(&["task", "logs", task["id"].as_str().unwrap()]);
-    assert!(error.trim_end().ends_with("upgrade it first"), "{error}");
-
-    let added = |n: u8| {
-        let file = mixed.dir.path().join("file");
-        std::fs::write(&file, [n]).unwrap();
-        text_at(
-            &master.json(&["add", "--cluster", file.to_str().unwrap()]),
-            "cid",
-        )
-    };
-    let cids: Vec<String> = (0..8).map(added).collect();
-
-    let held_by = |holder: &Daemon| {
-        for cid in &cids {
-            eventually("the only member that can has a copy", || {
-                let status = master.json(&["cluster", "pin", "status", cid]);
-                let mut copies = status["copies"].as_array()?.iter();
-                copies
-                    .any(|copy| copy["peer"] == holder.peer.as_str() && copy["state"] == "pinned")
-                    .then_some(())
-            });
-        }
-    };
-
-    held_by(&master);
-    held_by(&mixed.start("new", false, Some((&master, "worker"))));
-    let to_upgrade = format!("the worker {} runs an earlier", old[0].peer);
-    master.status_when("it names the workers to upgrade", |s| {
-        s["warnings"].to_string().contains(&to_upgrade)
-    });
-}
-
-#[test]
-fn a_cluster_of_two_builds_gives_the_old_one_no_private_work() {
-    let Some(mixed) = Mixed::new() else { return };
-    if mixed.has_privacy() {
-        return loudly("SKIPPED: the refusal of a worker without privacy, which this release has");
-    }
-
-    let master = mixed.start("master", false, None);
-    master.ok(&["cluster", "init"]);
-    let worker = mixed.start("worker", true, Some((&master, "worker")));
-    let worker_is = |status: &Value, state: &str| {
-        with_role(status, "worker")
-            .iter()
-            .any(|one| one["state"] == state)
-    };
-    master.status_when("the level has risen", |status| {
-        status["feature_level"].as_u64() >= Some(6)
-    });
-
-    let close = ["cluster", "config", "set", "cluster.private", "true"];
-    let doctor = || String::from_utf8(master.run(&["doctor"]).stdout).unwrap();
-    until("the worker's release is known", || {
-        doctor().contains("forwards the topics")
-    });
-    assert!(master.fails(&close).contains(&worker.peer));
-
-    worker.kill();
-    master.status_when("the worker is lost", |status| worker_is(status, "lost"));
-    assert!(
-        String::from_utf8(master.run(&close).stderr)
-            .unwrap()
-            .contains("does not answer")
-    );
-
-    let _worker = mixed.start("worker", true, None);
-    until("an alert opens", || {
-        master
-            .json(&["cluster", "alerts"])
-            .to_string()
-            .contains("privacy-gap")
-    });
-    master.status_when("the worker has no session", |status| {
-        worker_is(status, "lost")
-    });
-    assert_eq!(
-        master.json(&["task", "submit", "noop", "--wait"])["worker"],
-        master.peer.as_str()
-    );
 }

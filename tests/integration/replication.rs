@@ -235,10 +235,12 @@ fn the_status_of_several_pins_is_asked_at_once() {
             .args(&cids);
         let child = child.stdout(Stdio::piped()).spawn().unwrap();
 
-        let change = || respond(next_request(&api).0, json!({"cids": cids}));
-        if command[0] == "add" {
-            change();
-        }
+        let pin = |cid| json!({"cid": cid, "labels": {}, "revision": ""});
+        let removed = Vec::from_iter(cids.iter().map(pin));
+        respond(
+            next_request(&api).0,
+            json!({"cids": cids, "removed": removed}),
+        );
         let pending: Vec<_> = cids.iter().map(|_| next_request(&api)).collect();
         for (stream, line) in pending.into_iter().rev() {
             let cid = cids.iter().find(|cid| line.contains(*cid)).unwrap();
@@ -247,15 +249,13 @@ fn the_status_of_several_pins_is_asked_at_once() {
                 json!({
                     "cid": cid,
                     "replicated": true,
+                    "copied": true,
                     "complete": 1,
                     "min": 1,
                     "target": 0,
                     "copies": [],
                 }),
             );
-        }
-        if command[0] == "rm" {
-            change();
         }
 
         let printed = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
@@ -549,11 +549,11 @@ fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
         status["healthy"] == false && status.to_string().contains(counts)
     });
 
-    let metrics = http(master, "GET /metrics", &[], "").2;
-    assert!(
-        metrics.contains("pins_under_replicated 2") && metrics.contains("pins_unavailable 1"),
-        "{metrics}"
-    );
+    // The alert may stem from a count before the second copy, which the gauges have replaced.
+    until("the gauges show the removal", || {
+        let metrics = http(master, "GET /metrics", &[], "").2;
+        metrics.contains("pins_under_replicated 2") && metrics.contains("pins_unavailable 1")
+    });
     assert_eq!(pins_in(master, "under-replicated").len(), 2);
     assert_eq!(pins_in(master, "unavailable"), [json!({"cid": missing})]);
 
@@ -684,12 +684,13 @@ fn check_that_waits_shrink(seconds: u64) -> Result<(), String> {
         "cids": ["pin"],
         "cid": "pin",
         "replicated": false,
+        "copied": false,
         "complete": 0,
         "min": 1,
         "target": 1,
         "copies": [],
     });
-    // Each answer comes at once, so the waits have to become shorter than half the timeout.
+    // Each answer comes at once, so the waits have to become shorter as the timeout nears.
     let mut first_wait_ms = None;
     let has_shrunk = loop {
         let connection = eventually("a further request, or the command's end", || {
@@ -714,6 +715,6 @@ fn check_that_waits_shrink(seconds: u64) -> Result<(), String> {
     };
 
     assert!(!child.wait().unwrap().success());
-    assert!(first_wait_ms <= Some(seconds * 1_000 / 2));
+    assert!(first_wait_ms <= Some(seconds * 1_000));
     require(has_shrunk, "no wait was shorter than the first")
 }

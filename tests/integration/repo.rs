@@ -133,7 +133,7 @@ fn repo_gc_removes_unpinned_blocks() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let repo =
-            ipfs_kit::store::Repo::open(&repo, ipfs_kit::store::StoreOptions::default()).unwrap();
+            ipfs_kit_store::Repo::open(&repo, ipfs_kit_store::StoreOptions::default()).unwrap();
         repo.blocks()
             .remove(vec![inner.parse().unwrap()])
             .await
@@ -274,7 +274,7 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
     let daemon = Daemon::start(&repo, &Start::in_namespace("repo"));
     std::fs::write(&file, "a".repeat(300_000)).unwrap();
     let pinned = text_at(&daemon.json(&["add", file.to_str().unwrap()]), "cid");
-    let pinned: ipfs_kit::Cid = pinned.parse().unwrap();
+    let pinned: ipfs_kit_base::Cid = pinned.parse().unwrap();
     daemon.ok(&["files", "mkdir", "/folder"]);
     daemon.ok(&["cluster", "init"]);
     daemon.stop();

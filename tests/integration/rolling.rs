@@ -9,8 +9,10 @@ use std::{
     time::Duration,
 };
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::Client;
+
 use crate::common::{Cluster, Daemon, Start, until};
-use ipfs_kit::{base::time, http::Client};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

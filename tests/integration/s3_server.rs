@@ -18,6 +18,11 @@ use bytes::Bytes;
 /// A file of credentials.
 pub const KEY: &str = "[default]\naws_access_key_id = id\naws_secret_access_key = secret\n";
 
+/// Deletions below this prefix answer as those of a bucket with versioning.
+pub const VERSIONED: &str = "versioned/";
+/// Objects whose keys end so are in an archive class.
+pub const ARCHIVED: &str = ".glacier";
+
 type Objects = Arc<Mutex<BTreeMap<String, Bytes>>>;
 
 /// Serves the bucket `bucket` on loopback until it is dropped.
@@ -100,6 +105,16 @@ async fn object(
 ) -> Response {
     let mut objects = objects.lock().unwrap();
     let header = |name: &str, prefix: &str| headers.get(name)?.to_str().ok()?.strip_prefix(prefix);
+
+    if method == Method::DELETE && key.starts_with(VERSIONED) {
+        objects.remove(&key);
+        let marker = [("x-amz-delete-marker", "true"), ("x-amz-version-id", "1")];
+        return (StatusCode::NO_CONTENT, marker).into_response();
+    }
+    if method == Method::GET && key.ends_with(ARCHIVED) {
+        let error = "<Error><Code>InvalidObjectState</Code></Error>";
+        return (StatusCode::FORBIDDEN, error).into_response();
+    }
 
     let data = match (&method, header("x-amz-copy-source", "bucket/")) {
         (&Method::PUT, None) => Some(body),

@@ -8,14 +8,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet::{Fleet, Options};
 use futures::{StreamExt, stream};
-use ipfs_kit::{
-    Client,
-    base::{Block, Cid, Codec, Hash, random},
-    http::model::TaskRequest,
-};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
+
+use ipfs_kit_base::{Block, Cid, Codec, Hash, random};
+use ipfs_kit_client::Client;
+use ipfs_kit_server::http::model::TaskRequest;
 
 use crate::common::{Cluster, Daemon, Start, eventually, http, http_json, until, within};
 
@@ -23,6 +22,8 @@ use crate::common::{Cluster, Daemon, Start, eventually, http, http_json, until, 
 const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Most workers that are asked for one input.
 const MAX_ASKED: usize = 8;
+/// The workers that have a result: the one that made it, and those that keep its copies.
+const RESULT_HOLDERS: usize = 3;
 
 /// Simulated workers, which end when this is dropped.
 struct Workers {
@@ -68,7 +69,7 @@ fn lone_master() -> (TempDir, Daemon) {
     let namespace = format!("scheduling-{}", random::u64());
     let env = vec![("IPFS_KIT_SWARM_CONNECTIONS", "2048")];
 
-    let master = Daemon::found(
+    let master = Daemon::found_public(
         &folder.path().join("master"),
         &Start {
             namespace: &namespace,
@@ -129,8 +130,8 @@ fn new_result(node: &Daemon) -> (Cid, Value) {
     )
 }
 
-/// The leader's messages and row reads for a task. The lower quartile leaves out the tasks beside
-/// which timers ran.
+/// The leader's most messages for a task, and its row reads. Their lower quartile leaves out the
+/// tasks beside which timers ran.
 fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usize; 2] {
     let rows_read = || {
         // The scheduler answers this after it has handled all earlier events.
@@ -138,7 +139,7 @@ fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usi
             master,
             &format!(
                 "GET /api/v2/tasks/explain?id={}",
-                ipfs_kit::cluster::TaskId([0; 32])
+                ipfs_kit_cluster::TaskId([0; 32])
             ),
             &[],
             "",
@@ -158,7 +159,10 @@ fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usi
 
     let messages = Vec::from_iter(inputs.iter().map(|input| workers.messages_about(input)));
     println!("messages {messages:?}, rows {rows:?}");
-    [messages, rows].map(|mut counts| *counts.select_nth_unstable(inputs.len() / 4).1)
+    [
+        messages.into_iter().max().unwrap(),
+        *rows.select_nth_unstable(inputs.len() / 4).1,
+    ]
 }
 
 #[test]
@@ -168,7 +172,7 @@ fn a_task_costs_the_same_messages_and_rows_at_10_and_1000_workers() {
     let workers = Workers::join(&master, 10, sessions_only());
     until("the feature level", || {
         let level = &master.json(&["cluster", "status"])["feature_level"];
-        *level == ipfs_kit::cluster::state::FEATURE_LEVEL
+        *level == ipfs_kit_cluster::state::FEATURE_LEVEL
     });
     let costs = || {
         [
@@ -180,7 +184,7 @@ fn a_task_costs_the_same_messages_and_rows_at_10_and_1000_workers() {
     let of_few = costs();
     assert_eq!(
         of_few.map(|[messages, _]| messages),
-        [2, MAX_ASKED + 1],
+        [RESULT_HOLDERS + 1, MAX_ASKED + 1],
         "queries and one assignment"
     );
     assert!(of_few.iter().all(|[_, rows]| *rows > 0));
@@ -207,18 +211,19 @@ fn among_many_workers_a_few_queries_find_the_holders() {
     // input.
     let long = submit(&master, "simulated", None, json!({ "ms": "3600000" }));
     let fetched = new_cid();
-    let stored = [
-        new_result(&master),
-        (
-            fetched,
-            run(&master, Some(fetched), json!({}))["worker"].clone(),
-        ),
-    ];
-    master.ok(&["task", "cancel", &long]);
+    run(&master, Some(fetched), json!({}));
+    let (result, _) = new_result(&master);
 
-    for (input, holder) in stored {
-        assert_ne!(run(&master, None, json!({}))["worker"], holder);
-        assert_eq!(run(&master, Some(input), json!({}))["worker"], holder);
+    let first_choice = status(&master, &long)["worker"].clone();
+    master.ok(&["task", "cancel", &long]);
+    until("the cancelled task frees its worker", || {
+        run(&master, None, json!({}))["worker"] == first_choice
+    });
+
+    for input in [result, fetched] {
+        let before = workers.fleet.counts().local;
+        run(&master, Some(input), json!({}));
+        assert_eq!(workers.fleet.counts().local, before + 1);
     }
 }
 
@@ -283,7 +288,7 @@ fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
     /// One of so many has an input.
     const INPUT_STEP: usize = 10;
 
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = Cluster::start_public(3, 2);
     let workers = Workers::join(&cluster.masters[0], SIMULATED, Options::default());
     workers.fleet.is_paused.send_replace(true);
     let client = Client::connect(&cluster.masters[0].api).unwrap();

@@ -148,7 +148,7 @@ fn config_knows_the_variables_and_flags_of_the_daemon() {
     machine
         .start(&[
             ("IPFS_KIT_STORAGE_MAX", "5GiB"),
-            ("IPFS_KIT_API_TOKN", "hunter2"),
+            ("IPFS_KIT_PASSWORD", "hunter2"),
         ])
         .stop();
 
@@ -183,7 +183,7 @@ fn config_knows_the_variables_and_flags_of_the_daemon() {
     machine.expect(
         "config check",
         0,
-        "daemon's environment, unknown variable IPFS_KIT_API_TOKN",
+        "daemon's environment, unknown variable IPFS_KIT_PASSWORD",
     );
     assert!(
         !fs::read_to_string(machine.path("repo/launch.json"))
@@ -227,7 +227,7 @@ fn config_fails_when_the_file_of_the_daemon_cannot_be_used() {
 }
 
 #[test]
-#[ignore = "needs root; .ci/run faults runs it"]
+#[ignore = "needs root; .ci/run long runs it"]
 fn root_leaves_no_files_of_its_own_in_the_repo_of_another_user() {
     if !is_root() {
         return;
@@ -264,7 +264,7 @@ fn root_leaves_no_files_of_its_own_in_the_repo_of_another_user() {
 }
 
 #[test]
-#[ignore = "needs root; .ci/run faults runs it"]
+#[ignore = "needs root; .ci/run long runs it"]
 fn root_follows_the_daemon_of_another_user_only_to_a_file_of_that_user() {
     if !is_root() {
         return;
@@ -331,7 +331,8 @@ fn unknown_variables_get_a_warning_with_a_suggestion() {
             binary()
                 .env(format!("IPFS_KIT_{name}"), "5001")
                 .args(["config", "check"]),
-            0,
+            // A near miss is an error too.
+            advice.starts_with("did you mean").into(),
             &warning,
         );
     }
@@ -388,7 +389,7 @@ fn a_failed_start_keeps_the_record_and_a_missing_record_is_named() {
 }
 
 #[test]
-#[ignore = "needs root; .ci/run faults runs it"]
+#[ignore = "needs root; .ci/run long runs it"]
 fn root_is_warned_when_it_makes_a_repo_in_the_folder_of_another_user() {
     if !is_root() {
         return;

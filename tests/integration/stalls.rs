@@ -35,7 +35,13 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
         "dag-pb",
         block.to_str().unwrap(),
     ]);
-    daemon.ok(&["files", "cp", &format!("/ipfs/{}", root.trim()), "/far"]);
+    daemon.ok(&[
+        "files",
+        "cp",
+        "--lazy",
+        &format!("/ipfs/{}", root.trim()),
+        "/far",
+    ]);
 
     let waiting = changes.map(|change| {
         let mut command = binary();

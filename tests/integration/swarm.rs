@@ -6,8 +6,9 @@ use std::{
     process::Stdio,
 };
 
-use ipfs_kit::base::PeerId;
 use rustix::process::Signal;
+
+use ipfs_kit_base::PeerId;
 
 use crate::common::{Daemon, Start, WAIT_TIMEOUT, binary, http, until, within};
 

@@ -3,8 +3,9 @@
 
 use std::{fs, path::PathBuf, process::Child, time::Duration};
 
-use ipfs_kit::base::{Block, Codec, Hash};
 use serde_json::json;
+
+use ipfs_kit_base::{Block, Codec, Hash};
 
 use crate::common::{Cluster, Daemon, FORM, JSON, Start, form, http, loudly, program, until};
 

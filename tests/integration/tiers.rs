@@ -166,7 +166,13 @@ fn the_files_tree_takes_its_blocks_out_of_the_cache() {
     let data = [1, 2, 3, 4].map(|seed| content(seed, 600));
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
     let copy = |node: &Daemon, cid: &str| {
-        node.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/{cid}")])
+        node.ok(&[
+            "files",
+            "cp",
+            "--lazy",
+            &format!("/ipfs/{cid}"),
+            &format!("/{cid}"),
+        ])
     };
     let stored_files = || stat(&reader, "disk", "bytes") / (600 * 1024);
 
@@ -467,4 +473,25 @@ fn a_check_names_exactly_the_unreadable_pins_and_adding_them_repairs() {
         daemon.ok(&["pin", "verify"]);
         daemon.ok(&["tier", "check"]);
     }
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn a_node_that_recovers_private_content_becomes_private() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
+    let lost = start(&folder.path().join("lost"), "cluster: {private: true}");
+    add_tier(&lost, &server);
+    let cid = add(&lost, &content(1, 100), &[]);
+    lost.ok(&["tier", "archive", &cid]);
+    lost.stop();
+
+    let new = start(&folder.path().join("new"), "");
+    add_tier(&new, &server);
+    new.ok(&["tier", "recover", "cold"]);
+    assert!(cat(&new, &cid) == content(1, 100));
+
+    let outsider = start(&folder.path().join("outsider"), "");
+    outsider.ok(&["connect", &new.address()]);
+    outsider.fails(&["cat", &cid, "--timeout", "2s"]);
 }

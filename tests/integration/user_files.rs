@@ -111,6 +111,7 @@ fn the_tables_of_spreadsheets_can_be_searched() {
         "meta",
         "import",
         &file,
+        "--replace",
         "--dates",
         "month-first",
         "--decimal",

@@ -32,8 +32,9 @@ const FLAGS: [(&str, &[&str]); 5] = [
 ];
 
 /// The commands that make pins or jobs, or start work elsewhere, and the flags that apply to them.
-const APPLIES: [(&str, &[&str]); 12] = [
+const APPLIES: [(&str, &[&str]); 13] = [
     ("add", &["name", "copies", "wait"]),
+    ("cluster ok-to-stop", &["wait"]),
     ("pin add", &["name"]),
     ("pin remote add", &["name", "wait"]),
     ("cluster pin add", &["name", "copies", "wait"]),
@@ -48,11 +49,9 @@ const APPLIES: [(&str, &[&str]); 12] = [
 ];
 
 /// Where a command breaks these rules, and why. Each must still be needed.
-const EXCEPTIONS: [(&str, &str); 2] = [
+const EXCEPTIONS: [(&str, &str); 1] = [
     // It also moves the job from this node to the cluster. `--no-wait` is its synonym.
     ("job run", "detach"),
-    // The moved pin keeps its numbers of copies.
-    ("cluster pin update", "copies"),
 ];
 
 fn words(line: &str) -> Vec<&str> {

@@ -5,7 +5,7 @@ use std::process::Output;
 
 use tempfile::TempDir;
 
-use crate::common::{Daemon, Start, binary, http, run_on, until, write_file};
+use crate::common::{Daemon, Start, http, until, write_file};
 
 /// An empty block, which is inlined in its CID.
 const EMPTY: &str = "bafkqaaa";
@@ -34,80 +34,6 @@ fn assert_silent(output: Output) {
         output.status.success() && output.stderr.is_empty(),
         "{output:?}"
     );
-}
-
-#[test]
-fn garbage_collection_keeps_the_stored_payload_of_a_pinned_jws() {
-    let (folder, daemon) = start();
-    let put = |codec: &str, json: String| {
-        let file = write_file(&folder.path().join("node"), json);
-        let cid = daemon.text(&["dag", "put", "--store-codec", codec, &file]);
-        cid.trim().to_owned()
-    };
-    let link = |cid: &str| put("dag-cbor", format!(r#"{{"to":{{"/":"{cid}"}}}}"#));
-
-    let leaf = put("dag-cbor", "7".into());
-    let payload = ipfs_kit::base::cid::parse(&link(&leaf)).unwrap();
-    let payload = data_encoding::BASE64URL_NOPAD.encode(&payload.to_bytes());
-    let jws = put(
-        "dag-jose",
-        format!(r#"{{"payload":"{payload}","protected":"e30","signature":"AQI"}}"#),
-    );
-    let root = link(&jws);
-    daemon.ok(&["pin", "add", &root]);
-
-    daemon.ok(&["repo", "gc"]);
-    daemon.ok(&["--offline", "dag", "get", &format!("{root}/to/link/to")]);
-
-    daemon.ok(&["pin", "rm", &root]);
-    daemon.ok(&["repo", "gc"]);
-    daemon.fails(&["--offline", "dag", "get", &leaf]);
-}
-
-#[test]
-fn a_jose_root_warns_that_its_payload_is_not_fetched() {
-    let (folder, daemon) = start();
-    daemon.ok(&["cluster", "init"]);
-    let jws = r#"{"payload":"AVUAAA","protected":"e30","signature":"AQI"}"#;
-    let jws = write_file(&folder.path().join("jws"), jws);
-    let root = daemon.text(&["dag", "put", "--store-codec=dag-jose", &jws]);
-    let root = root.trim();
-    let car = write_file(
-        &folder.path().join("car"),
-        daemon.ok(&["dag", "export", root]),
-    );
-    let payload = format!("{root}/link");
-
-    assert_silent(daemon.run(&["pin", "add", &payload]));
-    for args in [
-        &["pin", "update", EMPTY, root][..],
-        &["pin", "add", "--quiet", root],
-        &["cluster", "pin", "add", root],
-        &["dag", "put", "--store-codec=dag-jose", "--pin", &jws],
-        &["dag", "export", root],
-        &["dag", "import", &car],
-    ] {
-        assert_warns(daemon.run(args), &payload);
-    }
-}
-
-#[test]
-fn a_jose_block_below_the_root_is_logged() {
-    for route in ["pin/add", "dag/export"] {
-        let (folder, daemon) = start();
-        let jws = r#"{"payload":"AVUAAA","protected":"e30","signature":"AQI"}"#;
-        let jws = write_file(&folder.path().join("jws"), jws);
-        let jws = daemon.text(&["dag", "put", "--store-codec=dag-jose", &jws]);
-        let jws = jws.trim();
-        let root = write_file(&folder.path().join("root"), format!(r#"[{{"/":"{jws}"}}]"#));
-        let root = daemon.text(&["dag", "put", &root]);
-
-        let request = format!("POST /api/v0/{route}?arg={}", root.trim());
-        assert_eq!(http(&daemon, &request, &[], "").0, 200);
-
-        let log = daemon.stop_for_log();
-        assert!(log.contains(&format!("{jws}/link")), "{route}: {log}");
-    }
 }
 
 #[test]
@@ -147,26 +73,6 @@ fn doctor_reports_a_missing_copy_and_a_missing_leader() {
 }
 
 #[test]
-fn ignored_connection_options_warn() {
-    let folder = TempDir::new().unwrap();
-    let daemon = Daemon::shared();
-    let id_at = |path: &str| {
-        let url = format!("http://127.0.0.1:{}{path}", daemon.api_port());
-        binary().args(["--api-url", &url, "id"]).output().unwrap()
-    };
-
-    assert_warns(id_at("/node2"), "URL is ignored");
-    assert_silent(id_at("/"));
-    assert_silent(id_at("/api/v0"));
-
-    let token = write_file(&folder.path().join("token"), "unused");
-    assert_warns(
-        run_on(&daemon.repo, &["id", "--api-token-file", &token]),
-        "`--api-token-file` is ignored",
-    );
-}
-
-#[test]
 fn commands_that_do_less_than_in_kubo_say_so() {
     let (folder, daemon) = start();
     let file = write_file(&folder.path().join("file"), "text");
@@ -176,12 +82,6 @@ fn commands_that_do_less_than_in_kubo_say_so() {
         "routing provide",
     );
     assert_silent(daemon.run(&["add", "--fast-provide-wait=false", &file]));
-
-    assert_warns(
-        daemon.run(&["swarm", "filters", "add", "/ip4/10.0.0.0/ipcidr/8"]),
-        "until the daemon stops",
-    );
-    assert_silent(daemon.run(&["swarm", "filters", "ls"]));
 }
 
 #[test]

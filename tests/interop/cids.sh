@@ -20,10 +20,10 @@ else
   echo "LOUD  CIDs were not compared with Kubo itself: IPFS_BIN names no ipfs binary"
 fi
 mkdir "$SCRATCH/trees.d"
-hashes() { "$SCRATCH/hashes" | sed -E 's/ refused .*/ refused/' | diff <(grep -v '^#' "$ROOT/src/common/base/hashes.txt") -; }
+hashes() { "$SCRATCH/hashes" | sed -E 's/ refused .*/ refused/' | diff <(grep -v '^#' "$ROOT/src/base/hashes.txt") -; }
 check "hash functions and their CIDs are boxo's" hashes
 mfs() {
-  local known; known=$(grep -v '^#' "$ROOT/src/peer/content/mfs/vectors.txt")
+  local known; known=$(grep -v '^#' "$ROOT/src/ipfs/content/mfs/vectors.txt")
   cut -d' ' -f2- <<<"$known" | "$SCRATCH/mfs" | diff <(cut -d' ' -f1 <<<"$known") -
 }
 check "roots of the files tree are boxo's" mfs

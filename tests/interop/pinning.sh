@@ -17,7 +17,7 @@ kubo config Routing.Type none
 "$IPFS_BIN" daemon >kubo.log 2>&1 </dev/null &
 PIDS+=("$!")
 for name in lone master client; do start_daemon $name || exit 1; done
-kit master cluster init >/dev/null || exit 1
+kit master cluster init --public >/dev/null || exit 1
 start_daemon worker --join "${SWARM_OF[master]}" --token "$(kit master cluster token create --role worker --format json | jq -r .token)" || exit 1
 wait_for 300 grep -qs '^Daemon is ready' kubo.log || { cat kubo.log; exit 1; }
 

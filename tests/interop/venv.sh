@@ -9,5 +9,5 @@ rm -rf "$VENV"
 cd "$HERE" || exit 1
 python3 -m venv "$VENV" || { echo "no virtual environment can be made: install python3-venv"; exit 1; }
 # The file lists all dependencies, so nothing else is looked for. The aiohttp of aioipfs has no wheel, and need not compile its C.
-AIOHTTP_NO_EXTENSIONS=1 "$VENV/bin/pip" install --quiet --disable-pip-version-check --no-deps -r "$HERE/requirements.txt" || exit 1
+AIOHTTP_NO_EXTENSIONS=1 "$VENV/bin/pip" install --quiet --no-compile --disable-pip-version-check --no-deps -r "$HERE/requirements.txt" || exit 1
 cp "$HERE/requirements.txt" "$VENV/requirements.txt"

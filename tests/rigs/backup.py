@@ -177,7 +177,7 @@ def a_private_cluster_comes_back_on_fewer_new_machines() -> None:
     named = [entry for entry in pins(master) if entry[0] in (single, value)]
     destroy(master, *workers)
 
-    open_cluster = found("open")
+    open_cluster = found("open", "--public")
     open_cluster.fails(f"cluster restore --with-content {destination}", "cluster.private")
     destroy(open_cluster)
 
@@ -197,7 +197,7 @@ def a_private_cluster_comes_back_on_fewer_new_machines() -> None:
     assert has_file(workers[2], f"{value}/file", "single")
     workers[1].ok("meta sync")
     assert [record["title"] for record in workers[1].json(f"meta get {single}")["records"]] == ["Report"]
-    assert request(master.api, "GET", "/api/v1/cluster/status", headers={"Authorization": f"Bearer {token}"}).status == 200
+    assert request(master.api, "GET", "/api/v2/cluster/status", headers={"Authorization": f"Bearer {token}"}).status == 200
     eventually("the new cluster is healthy", lambda: is_healthy(master))
 
     # A second run sends nothing, and does not undo a revocation.
@@ -358,6 +358,23 @@ def versions_come_back_with_their_numbers_of_copies() -> None:
     assert targets(master)[4] == 1, "the name has forgotten its number"
 
 
+def a_version_with_one_copy_fits_again() -> None:
+    def small_cluster(name: str) -> list[Node]:
+        master = found(name, storage_max="16MiB")
+        workers = [join(master, f"{name}{number}", storage_max="16MiB") for number in range(2)]
+        master.ok(f"cluster drain {master.ready.id}")
+        return [master, *workers]
+
+    old = small_cluster("old")
+    old[0].ok(f"dataset push big {folder_of('files', 20, MIB)} --copies 1")
+    old[0].ok("cluster backup --with-content backups")
+    destroy(*old)
+
+    master, *_ = small_cluster("new")
+    master.ok("cluster restore --with-content backups")
+    assert has_version(master, "big", "files")
+
+
 def damage_is_found_and_healed_by_the_next_backup() -> None:
     prefix = Path.cwd().name
     destination = f"s3://bucket/{prefix} --endpoint {S3.endpoint} --region garage"
@@ -467,6 +484,7 @@ CHECKS = [
     a_proxy_may_buffer_a_pack_and_pass_it_on_slowly,
     one_pin_or_version_comes_back_into_a_running_cluster,
     versions_come_back_with_their_numbers_of_copies,
+    a_version_with_one_copy_fits_again,
     damage_is_found_and_healed_by_the_next_backup,
     a_prune_that_is_killed_or_runs_beside_a_backup_harms_none,
     a_master_that_is_killed_while_it_saves_a_new_key_continues,

@@ -14,6 +14,7 @@ echo "$MARKER" >marked.txt
 { seq 200000; cat marked.txt; } >mixed/late.txt
 { seq 600000; cat marked.txt; } >large.txt
 tar -czf marked.tar.gz marked.txt
+{ head -c 1000000 /dev/zero | tr '\0' '\n'; cat marked.txt; } | gzip >inflating.gz
 make_file noise.bin 1000 1
 
 cat >clamd.conf <<END
@@ -45,8 +46,9 @@ push_notes() {
   user dataset push notes notes && is_stored "$(kit "$NODE" add -qn notes/file-0002.txt)" &&
     user cat dataset:notes/file-0002.txt | cmp - notes/file-0002.txt
 }
+# start_clamd [KIB]: with a limit on the size of its files, its writes fail as on a full disk.
 start_clamd() {
-  clamd --config-file clamd.conf >clamd.log 2>&1 &
+  (trap '' XFSZ && ulimit -f "${1:-unlimited}" && exec clamd --config-file clamd.conf >clamd.log 2>&1) &
   CLAMD=$!
   PIDS+=("$CLAMD")
   wait_for 300 clamdscan --config-file clamd.conf --ping 1
@@ -70,6 +72,8 @@ check "a node runs clamdscan" serve client "clamdscan --config-file $SCRATCH/cla
 check_scanner
 check "clamd stops" stop_clamd
 check "  then a clean file is refused" refused 'the scanner' clamd.conf add clamd.conf
+check "clamd starts without room to unpack an archive" start_clamd 256
+check "  the archive is refused" refused 'the scanner.*ERROR' inflating.gz add inflating.gz
 
 check "a node runs clamscan without signatures" serve unarmed "clamscan --database $SCRATCH/empty -"
 check "  it refuses a clean file" refused 'the scanner' clamd.conf add clamd.conf

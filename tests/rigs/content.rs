@@ -14,16 +14,14 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
-use ipfs_kit::{
-    base::{Block, Cid, Codec, Hash},
-    content::{
-        AddOptions, Content, TreeEvent,
-        mfs::{CpOptions, DirOptions, FilesPath, WriteOptions},
-    },
-    dag::unixfs::Attributes,
-    store::{NewBlock, PinKind, Repo, StoreError, StoreOptions},
-};
 use tokio::task::JoinSet;
+
+use ipfs_kit_base::{Block, Cid, Codec, Hash, dag::unixfs::Attributes};
+use ipfs_kit_ipfs::content::{
+    AddOptions, Content, TreeEvent,
+    mfs::{CpOptions, DirOptions, FilesPath, WriteOptions},
+};
+use ipfs_kit_store::{NewBlock, PinKind, Repo, StoreError, StoreOptions};
 
 pub type Fail = Box<dyn Error + Send + Sync>;
 

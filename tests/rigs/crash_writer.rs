@@ -17,13 +17,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use ipfs_kit::{
-    base::{Block, Cid, Codec, Hash},
-    store::{Batch, Durability, Kv, NewBlock, PinKind, Repo, StoreOptions},
-};
 use tokio::sync::mpsc;
 
 use content::{Fail, noise, say};
+
+use ipfs_kit_base::{Block, Cid, Codec, Hash};
+use ipfs_kit_store::{Batch, Durability, Kv, NewBlock, PinKind, Repo, StoreOptions};
 
 const WAL: &str = "rig";
 const KV: &str = "rig";
@@ -193,8 +192,8 @@ async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
 /// Appends to the write-ahead log concurrently, stores votes, truncates the tail and purges the
 /// head.
 async fn entries(
-    wal: ipfs_kit::store::Wal,
-    recovered: ipfs_kit::store::Recovered,
+    wal: ipfs_kit_store::Wal,
+    recovered: ipfs_kit_store::Recovered,
 ) -> Result<(), Fail> {
     let mut next = recovered
         .last

@@ -24,7 +24,7 @@ for name in "${ALL[@]}" m6; do
   ip -n "$NET-$name" link set eth0 up
   side left "$name"
   echo 'nameserver 127.0.0.1' >"$SCRATCH/$name/resolv.conf"
-  cat >"$SCRATCH/$name/ipfs_config.yaml" <<END
+  cat >"$SCRATCH/$name/settings.yaml" <<END
 node: {name: $name}
 discovery: {mdns: false}
 cluster: {secret_file: $SCRATCH/secret, join: ["masters.test:4001"], expect: 3, timing: wan}
@@ -33,7 +33,7 @@ done
 number 10.1.0
 
 # Mounts are private to each command.
-start() { spawn "$1" "sh -c 'mount --bind ../hosts /etc/hosts && ${3:-true} && exec ipfs-kit ${2:-master}'"; }
+start() { spawn "$1" "sh -c 'mount --bind ../hosts /etc/hosts && ${3:-true} && exec ipfs-kit --config settings.yaml ${2:-master}'"; }
 each() { local action=$1 name; shift; for name; do "$action" "$name" || return 1; done; }
 crash() { kill -9 "${DAEMON[$1]}"; wait "${DAEMON[$1]}"; unset "DAEMON[$1]"; }
 wipe() { crash "$1" && rm -r "$SCRATCH/$1/.ipfs_kit"; }
@@ -69,7 +69,7 @@ limited() {
   wipe m6
   # Unlike `ip netns exec`, this keeps the mounts below /sys.
   (cd "$SCRATCH/m6" && HOME=$PWD exec nsenter "--net=/run/netns/$NET-m6" unshare --mount --propagation private \
-    sh -c 'sh ../limit.sh && IPFS_KIT_TASKS_LABELS=small exec ./ipfs-kit worker --master=10.2.0.1:4001') >"$SCRATCH/limited.log" 2>&1 &
+    sh -c 'sh ../limit.sh && IPFS_KIT_TASKS_LABELS=small exec ./ipfs-kit --config settings.yaml worker --master=10.2.0.1:4001') >"$SCRATCH/limited.log" 2>&1 &
   PIDS+=("$!")
   within 30 has_limit && on m1 "ipfs-kit task submit noop --needs small --needs memory=256MiB --wait" &&
     task=$(on m1 "ipfs-kit task submit noop --needs small --needs memory=1GiB --format json" | jq -r .id) &&

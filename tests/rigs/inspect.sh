@@ -10,7 +10,7 @@ set -eu
 if [ -z "${INSPECT:-}" ]; then
   [[ ${1:-} = clippy || (${1:-} = docs && $# -ge 2) ]] || { echo "usage: inspect.sh clippy | docs FOLDER FLAG…" >&2; exit 2; }
   # A release that is one crate has no library to build first.
-  if [ -d src/common ]; then
+  if [ -f src/store/Cargo.toml ]; then
     built=$(cargo build --locked --lib --message-format json) || failed=1
     warnings=$(jq -r 'select(.reason == "compiler-message").message.rendered' <<<"$built")
     [ -z "$warnings${failed:-}" ] || { echo "$warnings" >&2; exit 1; }

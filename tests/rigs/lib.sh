@@ -97,7 +97,7 @@ kit() { local name=$1; shift; IPFS_KIT_PATH=${REPO_OF[$name]} XDG_CACHE_HOME=$SC
 # found_cluster MODE COMMAND…: founds a cluster whose privacy is open, topics or private. COMMAND runs ipfs-kit on the founder.
 found_cluster() {
   local mode=$1 flags=(); shift
-  [ "$mode" != private ] || flags=(--private)
+  [ "$mode" = private ] || flags=(--public)
   "$@" cluster init "${flags[@]}" >/dev/null || return 1
   [ "$mode" != open ] || wait_for 300 "$@" cluster config propose cluster.private_topics false
   [ "$("$@" cluster status --format json | jq -r .privacy)" = "$mode" ] || { echo "the cluster's privacy is not $mode"; return 1; }

@@ -3,7 +3,7 @@
 
     libraries.py [CASE…]
 
-UV names uv; by default it is installed from PyPI. The cases `released` and `released_results` need a binary in IPFS_KIT_RELEASED.
+UV names uv; by default it is installed from PyPI. The case `released_results` needs release 0.3.0 in IPFS_KIT_RELEASED.
 """
 
 import json
@@ -68,10 +68,10 @@ def result(node: Node, program: str) -> str:
     return Path("out/a").read_text().strip()
 
 
-def join(master: Node, name: str, program: str = KIT, python: str = "") -> Node:
+def join(master: Node, name: str, python: str = "") -> Node:
     token = master.json("cluster token create --role worker")["token"]
     address = f"/ip4/127.0.0.1/tcp/{master.swarm.split(':')[1]}/p2p/{master.json('id')['id']}"
-    worker = Node(name, program, tasks_program_authors="any", tasks_labels=name)
+    worker = Node(name, tasks_program_authors="any", tasks_labels=name)
     if python:
         worker.env |= {"PATH": f"{python}/bin:{os.environ['PATH']}", "IPFS_KIT_TASKS_PROGRAM_READ": python}
     worker.start("--role", "worker", "--join", address, "--token", token)
@@ -346,47 +346,19 @@ def on_small_disk() -> None:
         subprocess.run(["umount", "--lazy", "disk"], check=True)
 
 
-def released() -> None:
-    master = submitter("master")
-    master.ok("cluster init")
-    join(master, "old", RELEASED)
-    write("p/main", "#!/bin/sh\ncat params.json\n")
-    for number in range(8):
-        write(f"in/{number}", "")
-
-    job = "job run --each --over ./in --with all=./in -o out --program"
-    master.fails(f"{job} ./p", "need a newer release")
-    master.ok(f"{job} ./p/main")
-    assert Path("out/0").read_text() == "{}"
-
-    write("inline.py", "#!/usr/bin/python3\n" + SCRIPT.split("import")[0])
-    done = master.run(f"{job} ./inline.py")
-    assert done.returncode == 0 and b"sent without its libraries" in done.stderr, done
-
-    join(master, "new")
-    assert master.json(f"{job} ./p --chunk 1")["tasks"] == 8
-
-
 def released_results() -> None:
-    """Releases up to 0.2.0 cached corrupt results for this program."""
-    master = Node("master").start()
-    master.ok("cluster init")
-    worker = join(master, "old", RELEASED)
+    """Release 0.3.0 cached an incomplete result for this program."""
+    node = Node("node", RELEASED)
     write("in/a", "")
-    write("both", "#!/bin/sh\necho the-whole-result >output/a; echo done\n")
+    write("both", "#!/bin/sh\necho first; echo second >/dev/stdout\n")
 
     job = "job run --program ./both --each --reuse --over ./in -o out"
-    notes = master.json(job)["notes"]
-    assert Path("out/a").read_text() == "done\nhole-result\n"
-    assert master.json(job)["reused"] == 1
+    assert [node.json(job)["reused"] for _ in range(2)] == [0, 1]
+    assert Path("out/a").read_text() == "second\n"
 
-    worker.stop()
-    worker.program = KIT
-    worker.start()
-    master.ok("task submit noop --needs old --wait")
-    assert [master.json(job)["reused"] for _ in range(2)] == [0, 1]
-    assert Path("out/a").read_text() == "the-whole-result\n"
-    assert "members run an earlier release" in str(notes)
+    node.program = KIT
+    assert [node.json(job)["reused"] for _ in range(2)] == [0, 1]
+    assert Path("out/a").read_text() == "first\nsecond\n"
 
 
 if __name__ == "__main__":

@@ -190,7 +190,7 @@ def missing(node: Node) -> None:
         for name, how in [("holed", signal.SIGKILL), ("lost", signal.SIGKILL), ("lost", signal.SIGTERM)]:
             reader = subprocess.Popen(["cat", MOUNT / name], stdout=subprocess.DEVNULL)
             cid_of_wait = chunks[3] if name == "holed" else node.kit("resolve", f"{cid}/lost")["path"].split("/")[-1]
-            eventually("the read waits", lambda cid=cid_of_wait: cid in run("curl", "-s", f"127.0.0.1:{node.port}/api/v1/waits"))
+            eventually("the read waits", lambda cid=cid_of_wait: cid in run("curl", "-s", f"127.0.0.1:{node.port}/api/v2/waits"))
             assert (MOUNT / "whole").read_text() == "whole"
             reader.send_signal(how)
             assert reader.wait(WAIT_SECONDS) == -how

@@ -272,7 +272,7 @@ def an_ipfs_cluster_moves_and_the_check_finds_what_has_not() -> None:
     first.ok(f"ipfs-cluster-ctl pin add --no-status --mode direct {hollow}")
     export(first, pins=7)
 
-    master = found("master")
+    master = found("master", "--public")
     members = [master, join(master, "worker1"), join(master, "worker2")]
     assert len(lacking(first, master)) == 7
     for member in members:
@@ -287,9 +287,10 @@ def an_ipfs_cluster_moves_and_the_check_finds_what_has_not() -> None:
     second.add("lost")
     master.ok("cluster pin recover")
     master.ok(f"cluster pin rm {hollow}")
-    edit = f'select(.cid != "{hollow}") | .replication_factor_max |= ([., 3] | min)'
+    edit = f'select(.cid != "{hollow}")'
     Path("pins.json").write_text(first.ok(f"jq '{edit}' pins.json"))
     first.ok(STEPS["import"], master)
+    master.ok(f"cluster pin update {many} --copies 3")
     eventually("every pin has arrived", lambda: not lacking(first, master))
 
     expiry = datetime.fromisoformat(first.ok(f"jq -r 'select(.cid == \"{labelled}\").expire_at' pins.json"))
@@ -314,7 +315,7 @@ def a_private_cluster_imports_through_a_member_and_from_a_stopped_peer() -> None
     old.start_cluster_peer()
     cid = pin(old, folder("secret"), "--replication -1")
 
-    master = found("master", "--private")
+    master = found("master")
     members = [master, join(master, "worker1"), join(master, "worker2")]
     old.ok(STEPS["private"], master)
     old.stop()

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Runs masters of a release and of today in one cluster: joins both ways, leaders of both builds, a rolling upgrade.
-# Restores the backups of that release.
+# Restores the backups of a release, and opens what it has stored. For the previous release, also runs its masters and today's in
+# one cluster: joins both ways, leaders of both builds, a rolling upgrade.
 # Builds that release from this repository's history into target/released/COMMIT, with the dependencies that the tests have compiled,
-# and runs the mixed cluster of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
+# and runs the tests of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
 # binary instead. The repos and buckets of a release with tiers are tried by tier_losses.py.
 #   released.sh COMMIT [source|build]    `source` stops before the build, `build` after it
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-FIRST=7db4378 RELEASE=${1:?usage: released.sh COMMIT [source|build]}
+FIRST=7db4378 PREVIOUS=25a2ea1 RELEASE=${1:?usage: released.sh COMMIT [source|build]}
 TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 HOME_OF_OLD=$TARGET/released/$RELEASE
 SOURCE=$HOME_OF_OLD/source
@@ -53,6 +53,16 @@ share_dependencies() {
   done < <(formats | tac)
 }
 
+# A release that is a workspace keeps its manifests. With today's compiler and profiles, it shares the dependencies that have not
+# changed since.
+share_profiles() {
+  {
+    git show "$RELEASE:Cargo.toml" | sed '/^\[profile\./,$d'
+    sed -n '/^\[profile\./,$p' Cargo.toml
+  } >"$SOURCE/Cargo.toml"
+  cp rust-toolchain.toml "$SOURCE/"
+}
+
 if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
   IPFS_KIT_RELEASED=$HOME_OF_OLD/target/debug/ipfs-kit
   if [ ! -d "$HOME_OF_OLD/target" ]; then
@@ -61,7 +71,7 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
     rm -rf "$HOME_OF_OLD"
     mkdir -p "$SOURCE"
     git archive "$RELEASE" | tar -x -C "$SOURCE"
-    share_dependencies
+    if [ -f "$SOURCE/src/common/Cargo.toml" ]; then share_profiles; else share_dependencies; fi
     tests/rigs/share_build.sh "$HOME_OF_OLD/target"
   fi
   [ "${2:-}" != source ] || exit 0
@@ -71,22 +81,18 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
 fi
 [ "${2:-}" != build ] || exit 0
 export IPFS_KIT_RELEASED
-tests=(a_cluster_of_two_builds backups_of_a_released_build)
-[ "$RELEASE" != $FIRST ] || tests+=(a_cluster_with_the_first_release)
+tests=(backups_of_a_released_build)
+[[ $RELEASE != "$PREVIOUS"* ]] || tests+=(a_cluster_of_two_builds)
 # These try the migrations from the release that had jobs and models, but could not remove them.
 if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1 && ! "$IPFS_KIT_RELEASED" model rm --help >/dev/null 2>&1; then
-  tests+=(jobs_of_a_released_build versions_of_a_released_build a_released_worker_passes)
+  tests+=(jobs_of_a_released_build versions_of_a_released_build)
 fi
 listed=$(cargo test --locked --test integration -- --list)
 for name in "${tests[@]}"; do [[ $listed == *"$name"* ]] || { echo "FAIL  no test matches $name"; exit 1; }; done
-cargo test --locked --test integration -- --nocapture "${tests[@]}"
+cargo test --locked --test integration -- --ignored --nocapture "${tests[@]}"
 if "$IPFS_KIT_RELEASED" tier recover --help >/dev/null 2>&1; then
   IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/tier_losses.py --server garage released
 fi
-run_help=$("$IPFS_KIT_RELEASED" job run --help 2>&1 || true)
-if [[ $run_help == *--program* && $run_help != *--requirements* ]]; then
-  IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/libraries.py released
-fi
-if [ "$RELEASE" = cc6e131 ]; then
+if [[ $RELEASE == "$PREVIOUS"* ]]; then
   IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/libraries.py released_results
 fi

@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from garage import KEY_ID, SCOPES, SECRET, Bucket, Garage, eventually, free_ports, installed, request, spawn
+from garage import VERSION as GARAGE_VERSION
 
 MINIO_VERSION = "2025.01.20"
 Answer = tuple[int, dict[str, str], bytes] | None
@@ -150,3 +151,9 @@ class Front(ThreadingHTTPServer, Bucket):
 
     def handle_error(self, *_: object) -> None:
         """Killed clients break their connections."""
+
+
+if __name__ == "__main__":
+    # Installs the servers, for rigs that then run without a network.
+    installed("garage", "garage", GARAGE_VERSION)
+    installed("minio", "minio-server", MINIO_VERSION)

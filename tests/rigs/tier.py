@@ -118,10 +118,10 @@ def each_fault_gives_an_error_and_an_alert() -> None:
     front, key = Front(S3), Path("key")
     right = "".join(f"export {name}='{value}'\r\n" for name, value in KEY.items())
     key.write_text(right, "utf-16")
-    node = Node("node", storage_max="8MiB", cache_memory_size=0, logging_level="debug").start()
+    node = Node("node", storage_max="8MiB", cache_memory_size=0, log="debug").start()
     node.add_tier(front.address, "--credentials-file key")
     node.fails(f"tier add other s3://absent --endpoint http://{S3.address} --region garage", "has no bucket")
-    events = request(node.api, "GET", "/api/v1/events?topics=alerts")
+    events = request(node.api, "GET", "/api/v2/events?topics=alerts")
     faults = [
         ("denied", "refuses access", lambda: key.write_text(right.replace(SECRET, "wrong"))),
         ("throttled", "throttling", lambda: setattr(front, "answer", lambda _: (503, {}, b"<Error><Code>SlowDown</Code></Error>"))),

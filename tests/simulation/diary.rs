@@ -2,10 +2,11 @@
 
 use std::{env, fmt::Write, io::Write as _, process};
 
-use ipfs_kit_common::base::Cid;
 use tokio::sync::mpsc;
 use tracing::{Event, Level, Subscriber, field::Field};
 use tracing_subscriber::{Layer, filter::Targets, layer::Context, prelude::*};
+
+use ipfs_kit_base::Cid;
 
 use crate::kernel;
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use ipfs_kit_common::base::Role;
 use serde_json::json;
+
+use ipfs_kit_base::Role;
 
 use crate::{
     chance::Chance,
@@ -31,6 +32,8 @@ pub enum Fault {
     Wipe,
     /// Packets are lost in one direction or both, between the victim and some others.
     Cut,
+    /// All packets to and from the victim are lost.
+    Isolation,
     /// The victim's link gets slow and long.
     BadLink,
     SlowDisk,
@@ -41,13 +44,14 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub const ALL: [Fault; 10] = [
+    pub const ALL: [Fault; 11] = [
         Fault::Crash,
         Fault::PowerOff,
         Fault::Stop,
         Fault::Freeze,
         Fault::Wipe,
         Fault::Cut,
+        Fault::Isolation,
         Fault::BadLink,
         Fault::SlowDisk,
         Fault::ClockJump,
@@ -72,22 +76,33 @@ pub async fn run(world: &World, mut chance: Chance) {
         }
 
         let duration = chance.seconds(2, run_seconds / 3);
-        note!("{fault:?} of {} for {duration:?}", victim.name());
-        victim.is_victim.set(true);
-        let is_excuse = fault != Fault::ClockDrift;
-        if is_excuse {
-            world.begin_fault();
-        }
-
-        cause(world, fault, victim, duration, &mut chance).await;
-
-        if is_excuse {
-            world.end_fault();
-        }
-        victim.is_victim.set(false);
-        world.count(format!("{fault:?}"), true);
-        note!("{fault:?} of {} has ended", victim.name());
+        strike(world, fault, victim, duration, &mut chance).await;
     }
+}
+
+/// Causes a fault, and returns when it has ended.
+pub async fn strike(
+    world: &World,
+    fault: Fault,
+    victim: &Member,
+    duration: Duration,
+    chance: &mut Chance,
+) {
+    note!("{fault:?} of {} for {duration:?}", victim.name());
+    victim.is_victim.set(true);
+    let is_excuse = fault != Fault::ClockDrift;
+    if is_excuse {
+        world.begin_fault();
+    }
+
+    cause(world, fault, victim, duration, chance).await;
+
+    if is_excuse {
+        world.end_fault();
+    }
+    victim.is_victim.set(false);
+    world.count(format!("{fault:?}"), true);
+    note!("{fault:?} of {} has ended", victim.name());
 }
 
 async fn cause(
@@ -126,17 +141,18 @@ async fn cause(
         Fault::Wipe => {
             victim.kill();
             victim.wipe();
-            world.ledger.borrow_mut().forget_local_pins(victim);
+            world.ledger.borrow_mut().note_wipe(victim);
             lasting.await;
             replace(world, victim, chance).await;
         }
         Fault::Cut => {
-            let is_total = chance.percent(30);
-            let cuts = match is_total {
-                true => Cuts::around(world, victim),
-                false => Cuts::some(world, victim, chance),
-            };
-            victim.is_away.set(is_total);
+            let cuts = Cuts::some(world, victim, chance);
+            lasting.await;
+            cuts.repair();
+        }
+        Fault::Isolation => {
+            let cuts = Cuts::around(world, victim);
+            victim.is_away.set(true);
             lasting.await;
             cuts.repair();
             victim.is_away.set(false);

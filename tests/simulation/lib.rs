@@ -9,6 +9,7 @@
 #[macro_use]
 mod diary;
 
+mod aims;
 mod chance;
 mod checks;
 mod clients;

@@ -10,20 +10,20 @@ use std::{
 };
 
 use futures::FutureExt;
-use ipfs_kit_cluster::cluster::state::facts::Facts;
-use ipfs_kit_common::base::{Cid, Codec, PeerId, Role};
-use ipfs_kit_network::net::Connectivity;
-use ipfs_kit_server::{
-    http::{Client, ClientError},
-    node::Node,
-};
-use ipfs_kit_services::config::{Config, Join, PinOptions};
-use ipfs_kit_store::store::{Blocks, pins::BlockClass};
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::{Cid, Codec, PeerId, Role};
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_cluster::state::facts::Facts;
+use ipfs_kit_config::{Config, Join, PinOptions};
+use ipfs_kit_net::Connectivity;
+use ipfs_kit_node::Node;
+use ipfs_kit_store::{Blocks, pins::BlockClass};
+
 use crate::{
+    checks::attempts,
     kernel::{Machine, Process},
     network::{self, Interface, network},
     plan::MemberPlan,
@@ -90,11 +90,16 @@ impl Member {
         self.peer.get().expect("the member has been started")
     }
 
+    pub fn has_joined(&self) -> bool {
+        self.has_joined.get()
+    }
+
     pub fn is_running(&self) -> bool {
         self.daemon.borrow().is_some()
     }
 
-    /// Starts the node with the default settings, but for its zone and the size of its disk.
+    /// Starts the node with the default settings, but for its zone, the size of its disk, and a
+    /// grace time that a run can outlast.
     pub async fn start(&self) {
         let mut config = Config::new(&self.repo);
         config.storage.max = Some(self.plan.disk_bytes);
@@ -102,6 +107,7 @@ impl Member {
         connectivity.backend = Some(Arc::new(Interface(self.host)));
         let pins = PinOptions {
             zone: self.plan.zone.clone(),
+            reclaim_released_after: PinOptions::default().reclaim_after,
             ..PinOptions::default()
         };
         let builder = Node::builder()
@@ -109,6 +115,7 @@ impl Member {
             .swarm(vec![network::address(self.host)])
             .connectivity(connectivity)
             .pins(pins)
+            .task_handler(attempts::KIND, attempts::Handler)
             .cluster_settings(["storage.max"].into());
 
         let (started, start) = oneshot::channel();

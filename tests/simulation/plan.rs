@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use ipfs_kit_common::base::Role;
+use ipfs_kit_base::Role;
 
 use crate::{chance::Chance, clients::Call, faults::Fault, network::Link};
 
@@ -27,6 +27,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// How many faults may overlap.
     pub concurrent_faults: usize,
+    /// Whether further faults are aimed at work that is under way.
+    pub aims_faults: bool,
     pub calls: Vec<Call>,
     pub users: usize,
     /// The size of the largest ordinary content.
@@ -60,6 +62,7 @@ impl Plan {
             is_private: false,
             faults: Vec::new(),
             concurrent_faults: 0,
+            aims_faults: false,
             calls: Vec::new(),
             users: 0,
             content_bytes: MIB,
@@ -96,11 +99,12 @@ impl Plan {
         plan.faults = some_of(chance, &Fault::ALL, 35);
         plan.concurrent_faults = chance.pick(&[1, 1, 2]);
         // The other calls need something to work on.
-        plan.calls = vec![Call::Pin, Call::Pin];
-        plan.calls.extend(some_of(chance, &Call::OPTIONAL, 55));
+        plan.calls = vec![Call::Pin, Call::Pin, Call::SlowTask];
+        plan.calls.extend(some_of(chance, &Call::OPTIONAL, 65));
         plan.users = chance.pick(&[2, 3, 4]);
         plan.content_bytes = chance.pick(&[MIB, 4 * MIB, 8 * MIB]);
         plan.fill_percent = chance.pick(&[30, 60]);
+        plan.aims_faults = chance.percent(75);
         plan.duration = duration;
         plan
     }
@@ -152,6 +156,7 @@ impl fmt::Display for Plan {
 
         writeln!(out, "private: {}", self.is_private)?;
         writeln!(out, "{} of {:?}", self.concurrent_faults, self.faults)?;
+        writeln!(out, "aimed faults: {}", self.aims_faults)?;
         write!(out, "{} users of {:?}", self.users, self.calls)
     }
 }

@@ -9,8 +9,9 @@ use std::{
     time::Duration,
 };
 
-use ipfs_kit_common::base::time;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+use ipfs_kit_base::time;
 
 /// Tells the child its seed and its folder.
 const SEED: &str = "SIMULATION_CHILD_SEED";

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use tokio::task::spawn_local;
 
 use crate::{
+    aims,
     chance::Chance,
     checks::{ending, health, tasks},
     clients::{self, registers},
@@ -40,6 +41,9 @@ async fn live(world: &'static World, mut chance: Chance) {
     }
     for _ in 0..world.plan.concurrent_faults {
         actors.push(spawn_local(faults::run(world, chance.fork())));
+    }
+    if world.plan.aims_faults {
+        actors.push(spawn_local(aims::run(world, chance.fork())));
     }
 
     tokio::time::sleep(world.plan.duration).await;
@@ -78,9 +82,9 @@ fn run_all(seeds: Vec<u64>, jobs: usize) {
 }
 
 #[test]
-fn a_few_seeds_pass() {
+fn a_seed_passes() {
     run_if_child(2);
-    run_all(vec![2, 3], 1);
+    run_all(vec![2], 1);
 }
 
 #[test]

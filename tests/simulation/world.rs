@@ -7,12 +7,14 @@ use std::{
     time::Duration,
 };
 
-use ipfs_kit_common::base::Role;
 use serde_json::{Value, json};
 use tokio::{task::spawn_local, time::sleep};
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::Role;
+
 use crate::{
+    aims::Aim,
     chance::Chance,
     checks::{history::History, holds::Ledger, tasks::TaskLedger},
     clients::content::Library,
@@ -35,6 +37,9 @@ pub struct World {
     pub ledger: RefCell<Ledger>,
     pub tasks: RefCell<TaskLedger>,
     pub history: RefCell<History>,
+    pub aim: Aim,
+    /// Whether the operator is draining a member.
+    pub is_draining: Cell<bool>,
     /// Cancelled when the faults and calls are to end.
     pub closing: CancellationToken,
     active_faults: Cell<usize>,
@@ -53,7 +58,7 @@ pub fn simulate(
 ) {
     kernel::run(seed, move || {
         let deletions = diary::start();
-        ipfs_kit_common::base::time::replace_boot_clock(|| Duration::from_secs(1_000) + now());
+        ipfs_kit_base::time::replace_boot_clock(|| Duration::from_secs(1_000) + now());
         network::start();
         note!("seed {seed}\n{plan}");
 
@@ -84,6 +89,8 @@ impl World {
             ledger: RefCell::default(),
             tasks: RefCell::default(),
             history: RefCell::new(History::new(folder.join("history.json"))),
+            aim: Aim::default(),
+            is_draining: Cell::new(false),
             closing: CancellationToken::new(),
             active_faults: Cell::new(0),
             calm_from: Cell::new(Duration::MAX),
@@ -132,6 +139,12 @@ impl World {
     pub fn member(&self, name: &str) -> &Member {
         let mut members = self.members.iter();
         members.find(|member| member.name() == name).unwrap()
+    }
+
+    /// The member that has this peer ID now.
+    pub fn member_with(&self, peer: &Value) -> Option<&Member> {
+        let mut members = self.members.iter();
+        members.find(|member| *peer == member.peer().to_string())
     }
 
     pub fn masters(&self) -> &[Member] {

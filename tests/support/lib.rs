@@ -12,8 +12,17 @@ pub fn checkout() -> &'static Path {
     package.ancestors().nth(2).expect("it is in tests/support")
 }
 
-/// Runs a fuzz target on its corpus, which has seeds and former findings.
-pub fn replay_corpus(name: &str, target: fn(&[u8])) {
+/// The name of a fuzz target, and its entry point.
+type FuzzTarget = (&'static str, fn(&[u8]));
+
+/// Runs each fuzz target on its corpus, which has seeds and former findings.
+pub fn replay_corpora(targets: &[FuzzTarget]) {
+    for (name, target) in targets {
+        replay_corpus(name, *target);
+    }
+}
+
+fn replay_corpus(name: &str, target: fn(&[u8])) {
     let corpus = fs::read_dir(checkout().join("fuzz/corpus").join(name)).expect(name);
     let mut inputs: Vec<PathBuf> = corpus.map(|entry| entry.unwrap().path()).collect();
     assert!(!inputs.is_empty(), "{name} has an empty corpus");
@@ -23,26 +32,15 @@ pub fn replay_corpus(name: &str, target: fn(&[u8])) {
     assert!(inputs.is_empty(), "these inputs fail: {inputs:#?}");
 }
 
-/// The directory of published vectors with this name. If it is missing, the test is reported as
-/// skipped, unless `IPFS_KIT_VECTORS` is set: then it fails.
-pub fn published(name: &str) -> Option<PathBuf> {
-    let configured = std::env::var_os("IPFS_KIT_VECTORS").map(PathBuf::from);
-    let default = || checkout().join("../shared/vectors");
-    let dir = configured.clone().unwrap_or_else(default).join(name);
-    if dir.is_dir() {
-        return Some(dir);
-    }
-
+/// The folder of published vectors with this name, below `IPFS_KIT_VECTORS`.
+pub fn published(name: &str) -> PathBuf {
+    let vectors = std::env::var_os("IPFS_KIT_VECTORS").unwrap_or_default();
+    let folder = PathBuf::from(vectors).join(name);
     assert!(
-        configured.is_none(),
-        "IPFS_KIT_VECTORS: {} does not exist; see docs/internals/testing.md to create it",
-        dir.display()
+        folder.is_absolute() && folder.is_dir(),
+        "IPFS_KIT_VECTORS has no folder `{name}`; docs/internals/testing.md says how to get it"
     );
-    loudly(&format!(
-        "SKIPPED: no published vectors at {}; docs/internals/testing.md says how to get them",
-        dir.display()
-    ));
-    None
+    folder
 }
 
 /// Writes to standard error directly, because `cargo test` captures the output of passing tests.

@@ -20,7 +20,11 @@ const MISSING_README = /status of 404 .*\/stat\?arg=[^&]*README\.md$/
 
 const browser = await chromium.launch({
   executablePath: CHROMIUM ?? execSync('command -v chromium').toString().trim(),
-  args: ['--disable-gpu', '--disable-quic', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
+  args: [
+    '--disable-gpu',
+    '--disable-quic',
+    '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE *.ipfs.localhost',
+  ],
 })
 
 export async function end() {

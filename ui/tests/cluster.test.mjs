@@ -72,6 +72,45 @@ step('upload and pin', async () => {
   await ui.row('model.bin').waitFor({ state: 'detached' })
 })
 
+step(
+  'one of several pins is edited or removed, and only as it was shown',
+  async () => {
+    const cid = await own.run('files', 'stat', '--hash', '/model.bin')
+    const pins = async () => {
+      const { entries } = JSON.parse(await own.run('cluster', 'pin', 'status', cid, '--format', 'json'))
+      return entries.map(({ name, copies }) => `${name} ${copies}`).sort()
+    }
+    await third.run('cluster', 'pin', 'add', cid, '--name', 'keep-forever')
+    await ui.press('Add a pin')
+    await ui.answer('Pin', { 'CID or path': cid, Name: 'share-1h', Copies: '3', 'Expires in': '1h' })
+    await ui.row('keep-forever', 'pinned by master-3').waitFor()
+    await ui.row('share-1h', 'pinned by master-2').waitFor()
+
+    await ui.press('Add a pin')
+    await ui.answer('Pin', { 'CID or path': cid, Name: 'share-1h', Copies: '1' })
+    await ui.see('share-1h is pinned already')
+    await ui.answer('Close')
+    await ui.row('share-1h', 'never').waitFor()
+    await ui.press('Edit share-1h')
+    await ui.answer('Save', { Name: 'share', Copies: '1' })
+    await ui.row('share', 'this pin asks for 1').waitFor()
+    assert.deepEqual(await pins(), ['keep-forever null', 'share 1'])
+
+    await ui.press('Unpin share')
+    await own.run('cluster', 'pin', 'update', cid, '--label', 'seen=later')
+    await ui.answer('Unpin')
+    await ui.see('was changed or removed since it was listed')
+    await ui.answer('Cancel')
+    await ui.row('share', 'seen=later').waitFor()
+    await ui.press('Unpin share')
+    await ui.answer('Unpin')
+    await ui.row('share').waitFor({ state: 'detached' })
+    assert.deepEqual(await pins(), ['keep-forever null'])
+    await third.run('cluster', 'pin', 'rm', cid)
+  },
+  /status of 409/,
+)
+
 step('a job: live log, cancel, failure, retry and result', async () => {
   await ui.follow('Jobs')
   await ui.press('Run a job')
@@ -107,6 +146,16 @@ step('a job: live log, cancel, failure, retry and result', async () => {
   await ui.row('shout', 'failed').waitFor()
 })
 
+step('a double click retries a task once', async () => {
+  const { id } = JSON.parse(await own.run('task', 'submit', 'noop', '--wait', '--format', 'json'))
+  await ui.visit(`jobs?task=${id}`)
+  let retries = 0
+  page.on('request', (request) => request.url().endsWith('/tasks/retry') && retries++)
+  await ui.button('Retry').dblclick()
+  await ui.see('It runs again as a new task')
+  assert.equal(retries, 1)
+})
+
 step('search by tags and types', async () => {
   const records = [
     { name: 'reports', title: 'Weekly reports', type: 'inode/directory', size: 924, tags: ['2026', 'finance'] },
@@ -138,6 +187,8 @@ step('peers and bans', async () => {
   await ui.row(id.slice(-6)).getByRole('button', { name: /^Ban/ }).click()
   await ui.answer('Ban')
   await ui.row(id.slice(-6), 'banned').waitFor()
+  await ui.row('master-3').waitFor()
+  assert.equal(await ui.button('Ban master-3').count(), 0)
   await other.kill()
   await ui.inspect('network')
 })

@@ -82,6 +82,8 @@ step('the dataset of shapes has a README, a table and a gallery', async () => {
 test('the gateway link leads to the files', async () => {
   await page.goto(demo.content)
   const link = await page.getByRole('link', { name: 'architecture.md', exact: true }).evaluate(({ href }) => href)
-  const served = await (await fetch(link)).text()
+  // A private gateway has sent the browser to the content's own origin.
+  assert.match(new URL(link).hostname, /\.ipfs\.localhost$/)
+  const served = await (await page.goto(link)).text()
   assert.equal(served, readFileSync(join(CHECKOUT, 'docs/architecture.md'), 'utf8'))
 })

@@ -314,7 +314,6 @@ step('a leecher, and an ID of no member', async () => {
   await ui.inspect('leecher')
 
   await ui.press('Remove')
-  await page.getByLabel('Even if it is offline').check()
   await ui.answer('Remove')
   await ui.see('The cluster has no member with this ID')
   await ui.visit(`members?id=${encodeURIComponent(MARKUP)}`)

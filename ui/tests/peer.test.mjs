@@ -81,10 +81,12 @@ step('a dropped folder has the CID that `add` gives, and is listed by pages', as
     'long.txt': '€'.repeat(30_000),
   })
   await ui.drop([path])
-  await ui.see('Added notes, without hidden entries such as notes/.env')
+  await ui.see('Added notes, without 1 hidden or ignored entry')
   await ui.row('notes').waitFor()
+  await ui.press('Dismiss')
   await ui.upload('Upload a folder', path)
-  await ui.see('Added notes (2), without hidden entries such as notes/.env')
+  await ui.see('Left out as hidden: notes/.env')
+  await ui.press('Dismiss')
   await ui.row('notes (2)').waitFor()
   const cid = await daemon.run('add', '-rQ', '--only-hash', path)
   assert.deepEqual([await cidInTree('/notes'), await cidInTree('/notes (2)')], [cid, cid])
@@ -94,6 +96,50 @@ step('a dropped folder has the CID that `add` gives, and is listed by pages', as
     await ui.row().getByText(first).waitFor()
   }
   assert.ok(await ui.button('Next').isDisabled())
+})
+
+for (const [way, send] of Object.entries({
+  dropped: (path) => ui.drop([path]),
+  chosen: (path) => ui.upload('Upload a folder', path),
+})) {
+  step(`a ${way} folder obeys its ignore files as \`add\` does, and says what is left out`, async () => {
+    const sent = ['key.pem', 'RUN.LOG', 'sub/kept.log', 'sub/deep/key.pem', 'sub/cache/entry']
+    const ignored = ['run.log', 'cache/entry', 'logs/only.log', 'sub/key.der', 'sub/cache/run.log']
+    const path = folder(way, {
+      ...Object.fromEntries([...sent, ...ignored, '.env', '.git/config'].map((name) => [name, name])),
+      '.ipfsignore': '# Not for others\r\n*.log \r\ncache/\r\n!.env\r\n',
+      'cache/.ipfsignore': '!*',
+      'sub/.ipfsignore': Buffer.from('\ufeff/key.{pem,der}\n!kept.log\n!cache/\n', 'utf16le'),
+    })
+    const named = (...names) => new RegExp(`: ${names.map((name) => `${way}/${name}`).join(', ')}$`)
+
+    await ui.visit('files')
+    await ui.row('notes (2)').waitFor()
+    await send(path)
+    await ui.row(way).waitFor()
+    assert.equal(await cidInTree(`/${way}`), await daemon.run('add', '-rQ', '--only-hash', path))
+    assert.match(await page.getByText('Left out as hidden').innerText(), named('.env', '.git'))
+    assert.match(
+      await page.getByText('Left out by .ipfsignore').innerText(),
+      named('cache', 'logs/only.log', 'run.log', 'sub/cache/run.log', 'sub/key.der'),
+    )
+    await ui.inspect('left-out')
+    await ui.press('Dismiss')
+  })
+}
+
+step('an ignore file that cannot be used stops the upload', async () => {
+  const unusable = ['*.{pem', '[z-a]', Buffer.from('key.pem', 'utf16le'), Buffer.from([0xff]), '#'.repeat(2 << 20)]
+  for (const rules of unusable) {
+    const path = folder('unusable', { 'sub/key.pem': 'secret', 'sub/.ipfsignore': rules })
+    await assert.rejects(daemon.run('add', '-r', '--only-hash', path), /\.ipfsignore/)
+
+    await ui.upload('Upload a folder', path)
+    await ui.see('Nothing was added, because unusable/sub/.ipfsignore cannot be used')
+    await assert.rejects(cidInTree('/unusable'))
+    await ui.press('Dismiss')
+    await page.getByRole('alert').waitFor({ state: 'detached' })
+  }
 })
 
 step(

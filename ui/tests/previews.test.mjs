@@ -118,7 +118,8 @@ for (const mode of ['open', 'private']) {
     await page.reload()
     await show('tables/plain.csv')
     const link = await page.getByRole('link', { name: 'Download' }).getAttribute('href')
-    assert.equal((await fetch(new URL(`/ipfs/${cid}/README.md`, link))).status, mode === 'open' ? 200 : 401)
+    const proxied = { headers: { via: '1.1 proxy' } }
+    assert.equal((await fetch(new URL(`/ipfs/${cid}/README.md`, link), proxied)).status, mode === 'open' ? 200 : 401)
   })
 
   for (const writer of ['pyarrow', 'polars', 'duckdb'])

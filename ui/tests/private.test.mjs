@@ -63,7 +63,8 @@ step('previews and downloads use signed links', async () => {
   const [download] = await Promise.all([page.waitForEvent('download'), downloadLink.click()])
   assert.equal(download.suggestedFilename(), NAME)
   assert.equal(readFileSync(await download.path(), 'utf8'), TEXT)
-  assert.equal((await fetch(new URL(`/ipfs/${cid}`, download.url()))).status, 401)
+  const proxied = { headers: { via: '1.1 proxy' } }
+  assert.equal((await fetch(new URL(`/ipfs/${cid}`, download.url()), proxied)).status, 401)
 })
 
 step('a preview renews its link before that expires', async () => {

@@ -81,7 +81,7 @@ step('versions are listed with their metrics and aliases', async () => {
   assert.equal(await page.getByRole('link', { name: /^Compare/ }).count(), 0)
 
   const second = { 'weights.bin': 'newer', 'same.txt': 'same', 'README.md': README, [`notes/${ODD_FILE}`]: MARKUP }
-  const options = ['--metric=accuracy=0.95', '--param=rate=2e-05', '--from=dataset:clean', '-m', MARKUP]
+  const options = ['--metric=accuracy=0.95', '--param=rate=2e-05', '--from=dataset:clean', '-m', MARKUP, '--force']
   await push('model', 'acme/net', second, ...options)
   await push('model', 'acme/net', second, '--metric=accuracy=0.9412345678', '--metric=loss=0.25')
   await ui.row('@1', 'production', '0.91').waitFor()
@@ -340,6 +340,27 @@ step('search results open', async () => {
 })
 
 step(
+  'an alias that has moved since the dialog was opened is not removed',
+  async () => {
+    await daemon.run('model', 'tag', 'acme/net@2', 'canary')
+    await ui.visit('registry?kind=model&name=acme/net')
+    await ui.press('Remove the alias canary')
+    await ui.see('It points to @2')
+
+    // The list behind the dialog follows the move, but the user confirms what the dialog says.
+    await daemon.run('model', 'tag', 'acme/net@3', 'canary')
+    await ui.row('@3', 'production', 'canary').waitFor()
+    await ui.answer('Remove')
+    await page.getByRole('dialog').getByRole('alert').getByText('but on acme/net@3').waitFor()
+    await ui.answer('Cancel')
+
+    const { versions } = await json('model', 'log', 'acme/net')
+    assert.deepEqual(versions.at(-3).aliases.toSorted(), ['canary', 'production'])
+  },
+  /status of 409/,
+)
+
+step(
   'the page of a removed version offers the line that restores it',
   async () => {
     const restore = async () => {
@@ -425,6 +446,8 @@ step('this node’s pins of jobs are hidden until asked for', async () => {
 step('in a cluster a version shows its copies', async () => {
   await daemon.run('cluster', 'init')
   const worker = await new Daemon('worker-1').join(daemon, 'worker')
+  // The cluster is private, which an open page learns only with its next poll.
+  await page.reload()
   await ui.visit('registry?kind=model&name=acme/net&id=2')
   await card('Copies').getByText('2 of 2 complete').waitFor()
   await heading('The net')

@@ -2,20 +2,20 @@
 //! settings and calls.
 
 use futures::{AsyncWriteExt, future::join_all};
-use ipfs_kit::{
-    base::{Cid, PeerId, frame},
-    cluster::{
-        Certificate,
-        model::resources::Resources,
-        replication::{group::Group, wire::ReplicaReport},
-        rpc::{self, Call, RpcRequest, RpcResponse},
-        tasks::topics,
-    },
-    net::{Class, Net, NetError, Stream},
-};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
+
+use ipfs_kit_base::{Cid, PeerId, frame};
+use ipfs_kit_cluster::{
+    Certificate,
+    model::resources::Resources,
+    pin_messages::ReplicaReport,
+    rpc::{self, Call, RpcRequest, RpcResponse},
+    state::group::Group,
+};
+use ipfs_kit_net::{Class, Net, NetError, Stream};
+use ipfs_kit_tasks::topics;
 
 use super::{CALL_TIMEOUT, CallWithLevel, Fail, RETRY_DELAY, Worker, lock};
 
@@ -23,11 +23,7 @@ use super::{CALL_TIMEOUT, CallWithLevel, Fail, RETRY_DELAY, Worker, lock};
 const PINS_WAIT_MS: u32 = 10_000;
 const SETTINGS_WAIT_MS: u32 = 20_000;
 const ROSTER: &str = "/ipfs-kit/roster/1.0.0";
-const CALLS: &[&str] = &[
-    "/ipfs-kit/cluster/1.4.0",
-    "/ipfs-kit/cluster/1.3.0",
-    rpc::PROTOCOL_1_1,
-];
+const CALLS: &[&str] = &[rpc::PROTOCOL];
 
 /// The size that a simulated worker reports for every input.
 const INPUT_BYTES: u64 = 1 << 20;

@@ -15,20 +15,19 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use ipfs_kit::{
-    base::{Cid, Keypair, Multiaddr, PeerId, Role, Tasks, frame, random},
-    cluster::{
-        ClusterId, Token,
-        rpc::{self, Admission, Call, JoinRequest, RpcRequest, RpcResponse},
-        state::FEATURE_LEVEL,
-    },
-    net::{Class, MemoryDhtStore, Net, NetOptions},
-};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
 };
+
+use ipfs_kit_base::{Cid, Keypair, Multiaddr, PeerId, Role, Tasks, frame, random};
+use ipfs_kit_cluster::{
+    ClusterId, Token,
+    rpc::{self, Admission, Call, JoinRequest, RpcRequest, RpcResponse},
+    state::FEATURE_LEVEL,
+};
+use ipfs_kit_net::{Class, MemoryDhtStore, Net, NetOptions};
 
 type Fail = Box<dyn std::error::Error + Send + Sync>;
 
@@ -196,7 +195,7 @@ async fn admit(
     let master = net.peers().connect(address.clone()).await?;
     let (_, mut stream) = net
         .streams()
-        .open(master, &[rpc::PROTOCOL_1_1], Class::Control)
+        .open(master, &[rpc::PROTOCOL], Class::Control)
         .await?;
 
     let call = Call {

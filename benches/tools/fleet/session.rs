@@ -7,18 +7,17 @@ use futures::{
     future::{AbortHandle, Abortable, BoxFuture, abortable},
     stream::{self, FuturesUnordered},
 };
-use ipfs_kit::{
-    base::{backoff::Backoff, frame, random},
-    cluster::{
-        Fence, Outcome, TaskId, TaskSpec,
-        session::wire::{self, ToLeader, ToWorker},
-    },
-    net::{Class, Net, Stream},
-};
 use tokio::{
     sync::Semaphore,
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
+
+use ipfs_kit_base::{backoff::Backoff, frame, random};
+use ipfs_kit_cluster::{
+    Fence, Outcome, TaskId, TaskSpec,
+    session::{self as wire, ToLeader, ToWorker},
+};
+use ipfs_kit_net::{Class, Net, Stream};
 
 use super::{Fail, Fleet, Worker, lock};
 

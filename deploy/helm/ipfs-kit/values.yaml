@@ -68,7 +68,7 @@ worker:
   nodeSelector: {}
   tolerations: []
 
-# Members that serve the cluster's pins over HTTP, without a token unless the cluster is private. They hold no copies.
+# Members that serve the cluster's pins over HTTP, for a token or a link unless the cluster is public. They hold no copies.
 gateway:
   replicas: 0
   # For the blocks that they have fetched.

@@ -52,6 +52,14 @@ function clientOptions(first: ClientOptions | string | URL, second: ClientOption
   return { apiUrl, token: given.token ?? second.token }
 }
 
+/** The routes whose replies have values of users, in which an integer may have 64 bits. */
+const WITH_USER_VALUES = / \/api\/v2\/(meta|plugins)\b/
+
+/** An integer that a number would round stays a string of its digits. */
+function keepDigits(_key: string, value: unknown, { source = '' }: { source?: string } = {}) {
+  return /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? source : value
+}
+
 export class Api {
   readonly url: string
   readonly #headers: Record<string, string>
@@ -71,7 +79,7 @@ export class Api {
     const decoder = new TextDecoder()
     let text = ''
     for await (const piece of this.#send(route, request)) text += decoder.decode(piece, { stream: true })
-    return JSON.parse(text || 'null') as Routes[R]['json']
+    return JSON.parse(text || 'null', WITH_USER_VALUES.test(route) ? keepDigits : undefined) as Routes[R]['json']
   }
 
   /** The values of a route that streams JSON lines. Leaving the loop ends the request. */

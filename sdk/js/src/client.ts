@@ -1,6 +1,6 @@
 /** The common calls, with plain arguments and results. */
 import { type Abortable, Api, type ClientOptions, type Routes, type Schemas, type UploadOptions } from './api.js'
-import { IPFSError } from './errors.js'
+import { IPFSError, TaskError } from './errors.js'
 import { asOptions, checked, checkedFor } from './options.js'
 import { type NewTask, TaskCalls } from './tasks.js'
 import type { Content, Entry } from './upload.js'
@@ -53,6 +53,14 @@ const LONG_POLL_MS = 20_000
 const pause = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS))
 const hasKind = (error: unknown, ...kinds: IPFSError['kind'][]) =>
   error instanceof IPFSError && kinds.includes(error.kind)
+
+/** A job with failed tasks has a result too, which must not pass for the whole. */
+function whole<Job extends Schemas['JobOutput'] | Schemas['JobStatus']>(job: Job): Job {
+  const [first] = job.failed
+  if (first)
+    throw new TaskError(`${job.failed.length} of ${job.tasks} tasks failed, the first with: ${first.error}`, job)
+  return job
+}
 
 /** A client of one node. A `path` is a CID, or begins with one, `/ipfs/`, `/ipns/`, `dataset:` or `model:`. */
 export class IPFSClient {
@@ -174,9 +182,13 @@ export class IPFSClient {
     await this.api.call('POST /api/v2/cluster/pins', { body: { ...rest, cids: [cid] }, signal })
   }
 
-  async clusterUnpin(cid: string, options: Abortable & { owner?: string | null } = {}): Promise<void> {
-    const { signal, owner } = checked(options, ['signal', 'owner'])
-    await this.api.call('POST /api/v2/cluster/pins/rm', { body: { cids: [cid], owner }, signal })
+  /** Removes your pin, the one with that `name`, or `all`. If only others pin the CID, the error is a `conflict`. */
+  async clusterUnpin(
+    cid: string,
+    options: Omit<Body<'POST /api/v2/cluster/pins/rm'>, 'cids'> & Abortable = {},
+  ): Promise<void> {
+    const { signal, ...rest } = asOptions(options)
+    await this.api.call('POST /api/v2/cluster/pins/rm', { body: { ...rest, cids: [cid] }, signal })
   }
 
   /** Resolves when a master has accepted the task. Calls that overlap share a request. */
@@ -184,28 +196,38 @@ export class IPFSClient {
     return this.#tasks.submit(task, checked(options).signal)
   }
 
-  /** Resolves when a task has ended, so check its `state`. Calls that overlap share a request. */
+  /** Resolves when a task has completed; any other end throws a `TaskError`. Calls that overlap share a request. */
   async waitTask(id: string, options: Abortable = {}): Promise<Schemas['TaskReport']> {
-    return this.#tasks.wait(id, checked(options).signal)
+    const task = await this.#tasks.wait(id, checked(options).signal)
+    if (task.state !== 'completed')
+      throw new TaskError(`task ${id} did not complete: ${task.error ?? task.state}`, task)
+    return task
   }
 
-  /** Submits up to 1,000 tasks. Each is accepted or refused on its own, so check `accepted`. */
+  /** Submits up to 1,000 tasks. Unless all are accepted, it throws a `TaskError`, whose `reply` also has those that were. */
   async submitTasks(
     tasks: NonNullable<Body<'POST /api/v2/tasks/batch'>['tasks']>,
     options: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
   ): Promise<Schemas['BatchReply']> {
     const { signal, ...rest } = asOptions(options)
     const body = { direct: true, ...rest, tasks }
-    return this.api.call('POST /api/v2/tasks/batch', { query: { transient: true }, body, signal })
+    const reply = await this.api.call('POST /api/v2/tasks/batch', { query: { transient: true }, body, signal })
+
+    const refused = reply.tasks.filter((task) => task.error_kind)
+    if (refused[0]) {
+      const message = `${refused.length} of ${tasks.length} tasks were not accepted, the first with: ${refused[0].error}`
+      throw new TaskError(message, reply)
+    }
+    return reply
   }
 
-  /** Runs a job for as long as the call lasts, also without a cluster. It resolves if tasks fail, so check `failed`. */
+  /** Runs a job for as long as the call lasts, also without a cluster. A failed task throws a `TaskError`. */
   async runJob(job: Body<'POST /api/v2/jobs'>, options: RunJobOptions = {}): Promise<Schemas['JobOutput']> {
     const { signal, onProgress } = checked(options, ['signal', 'onProgress'])
     let id: string | null | undefined
     try {
       for await (const line of this.api.lines('POST /api/v2/jobs', { body: job, signal })) {
-        if ('done' in line) return line.done
+        if ('done' in line) return whole(line.done)
         id = line.progress.id
         onProgress?.(line.progress)
       }
@@ -229,13 +251,15 @@ export class IPFSClient {
     return this.api.call('POST /api/v2/jobs/submit', { body: job, query, signal })
   }
 
-  /** Waits, also through elections, until a job has completed, failed or was cancelled. */
+  /** Waits, also through elections, until a job has completed. Any other end throws a `TaskError`. */
   async waitJob(id: string, options: Abortable = {}): Promise<Schemas['JobStatus']> {
     const { signal } = checked(options)
     for (;;) {
       try {
         const job = await this.api.call('GET /api/v2/jobs/status', { query: { id, wait_ms: LONG_POLL_MS }, signal })
-        if (job.ended_ms) return job
+        if (!job.ended_ms) continue
+        if (job.state === 'completed' || job.failed.length) return whole(job)
+        throw new TaskError(`job ${id} did not complete: ${job.error ?? job.state}`, job)
       } catch (error) {
         if (!hasKind(error, 'offline', 'timeout', 'busy')) throw error
         await pause()

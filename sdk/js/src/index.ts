@@ -9,5 +9,5 @@ export {
   IPFSClient,
   type RunJobOptions,
 } from './client.js'
-export { type ErrorKind, IPFSError } from './errors.js'
+export { type ErrorKind, IPFSError, TaskError } from './errors.js'
 export type { Content, Entry } from './upload.js'

@@ -39,7 +39,7 @@ export interface components {
        *     `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
        *     `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
        *     `name-duplicated`, `members-stranded`, `privacy-gap`, `deletions-paused`, `clock-jumped`,
-       *     `pins-in-one-zone`, `pins-forgotten` or `no-leader`
+       *     `pins-in-one-zone`, `pins-forgotten`, `kind-missing`, `cluster-duplicated` or `no-leader`
        */
       name: string
       /** Peer ID of the affected member; null if the alert concerns the whole cluster */
@@ -410,10 +410,14 @@ export interface components {
     }
     /** A pin in a list. */
     ClusterPin: {
+      /** `member:PEER` or `token:NAME` that made the pin; null if it belongs to everyone */
+      author: string | null
       /** CID that is pinned */
       cid: string
       /** Number of complete copies */
       complete: number | null
+      /** The number of copies that this pin asks for; null for that of the cluster's settings */
+      copies: number | null
       /** Creation time, in milliseconds since 1970 */
       created_ms: number | null
       /** Expiry time, in milliseconds since 1970 */
@@ -433,6 +437,8 @@ export interface components {
        *     pin is removed first
        */
       replaces: string | null
+      /** Identifies the pin in this state, for a removal or an update of exactly what was listed */
+      revision: string
       /** `pinned`, `under-replicated` or `unavailable` */
       state: string | null
       /** Target number of copies */
@@ -440,8 +446,12 @@ export interface components {
     }
     /** The pin of a user or of an owner. */
     ClusterPinEntry: {
+      /** `member:PEER` or `token:NAME` that made the pin; null if it belongs to everyone */
+      author: string | null
       /** CID that is pinned */
       cid: string
+      /** The number of copies that this pin asks for; null for that of the cluster's settings */
+      copies: number | null
       /** Creation time, in milliseconds since 1970 */
       created_ms: number | null
       /** Expiry time, in milliseconds since 1970 */
@@ -461,6 +471,8 @@ export interface components {
        *     pin is removed first
        */
       replaces: string | null
+      /** Identifies the pin in this state, for a removal or an update of exactly what was listed */
+      revision: string
     }
     /** Pins of the cluster. */
     ClusterPinPage: {
@@ -470,7 +482,7 @@ export interface components {
       next: string | null
       /** Effects of a change that the caller may not expect. */
       notes?: string[]
-      /** The details, if asked for and unless the leader runs an earlier release. */
+      /** The details, if asked for. */
       pins?: components['schemas']['ClusterPin'][] | null
     }
     /** Pins of the cluster. */
@@ -1045,6 +1057,8 @@ export interface components {
     }
     /** Lines that a task of a job has printed. */
     JobLog: {
+      /** Why the task's log, or its rest, could not be read; `text` then only says that */
+      error?: string | null
       /** Name of the task's first entry */
       first: string
       /** Name of the task's stage */
@@ -1117,7 +1131,7 @@ export interface components {
       failed: number
       /** Task kind */
       kind: string
-      /** Outputs that were merged with an identical output of the same name */
+      /** Equal outputs of one name that counted as one; 0 unless a release up to 0.3.0 ran the stage */
       merged: number
       /** Name of the stage */
       name: string
@@ -1176,6 +1190,8 @@ export interface components {
       name: string
       /** Warnings about the results */
       notes: string[]
+      /** The entry that `--only` has selected, if any */
+      only?: string | null
       /** CID of the input */
       over: string
       /** The dataset or model that the result is to be pushed to */
@@ -1192,6 +1208,8 @@ export interface components {
       state: components['schemas']['JobState']
       /** Number of tasks in the stages that have started */
       tasks: number
+      /** Name of the API token that submitted a detached job, if that token lacks the scope `write` */
+      token?: string | null
       /** Why the job is waiting, if the wait is long */
       waiting: string | null
     }
@@ -1517,10 +1535,7 @@ export interface components {
        *     counted
        */
       state: string
-      /**
-       * All bytes of the member's block store; absent if it has not measured them in time, or runs
-       *     an earlier release
-       */
+      /** All bytes of the member's block store; absent if it has not measured them in time */
       store?: components['schemas']['StoreReply'] | null
     }
     /** The result of a query. */
@@ -1640,7 +1655,7 @@ export interface components {
       /** The records */
       records: components['schemas']['MetaRecord'][]
     }
-    /** The request body of `POST /api/v1/meta/rm`. */
+    /** The request body of `POST /api/v2/meta/rm`. */
     MetaRemoval: {
       /** The CIDs whose records are to be removed. */
       cids: string[]
@@ -1698,6 +1713,12 @@ export interface components {
        * @default null
        */
       backup_age_seconds: number | null
+      /**
+       * Time within which all content at that backup's destination was read or written; null until
+       *     that has happened once
+       * @default null
+       */
+      backup_read_age_seconds: number | null
       /** ID of the cluster */
       cluster: string
       /** Last committed Raft log index */
@@ -1801,7 +1822,7 @@ export interface components {
       /** Time of the sample, in milliseconds since 1970 */
       time_ms: number
     }
-    /** One block, by `/api/v1/stat`. */
+    /** One block, by `/api/v2/stat`. */
     NodeStatReply: {
       /** Bytes of the block */
       block_size: number
@@ -2231,7 +2252,7 @@ export interface components {
       metrics: components['schemas']['RegistryChange_double'][]
       /** The parameters that differ */
       params: components['schemas']['RegistryChange_string'][]
-      /** Whether the leader could not be asked, so that a reference may mean another version by now */
+      /** Whether the leader could not be asked, so that a version may be removed by now */
       stale: boolean
       /** The second version */
       to: string
@@ -2241,10 +2262,14 @@ export interface components {
       warnings: string[]
     }
     RegistryFileChange: {
+      /** Mode in the first version: 644, 755, 600 or 700; null unless the mode has changed */
+      from_mode: string | null
       /** Size in bytes in the first version; null if the file was added */
       from_size: number | null
       /** Path of the file; `.` for a version that is one file */
       path: string
+      /** Mode in the second version; null unless the mode has changed */
+      to_mode: string | null
       /** Size in bytes in the second version; null if the file was removed */
       to_size: number | null
     }
@@ -2355,7 +2380,7 @@ export interface components {
       /** Time of the push, in milliseconds since 1970 */
       created_ms: number
       /**
-       * Whether the manifest lists files that are executable
+       * Whether the manifest lists files that are executable or private
        * @default false
        */
       has_executables: boolean
@@ -2432,12 +2457,28 @@ export interface components {
       /** Job ID */
       id: string
     }
+    /** Pins of the cluster. */
+    RemovedPinsReply: {
+      /** The roots. */
+      cids: string[]
+      /** The cursor of the next page; null on the last. */
+      next: string | null
+      /** Effects of a change that the caller may not expect. */
+      notes?: string[]
+      /** The pins that were removed; empty for all pins of an owner. */
+      removed: components['schemas']['ClusterPinEntry'][]
+    }
     /** Where the copies of a pin are. */
     ReplicasReply: {
       /** CID that is pinned */
       cid: string
       /** How many copies are complete, on members that can be reached */
       complete: number
+      /**
+       * Whether the target of copies is complete, or after a wait as many as the live members can
+       *     hold
+       */
+      copied: boolean
       /** The current and assigned holders; for a pin in parts, those of its least replicated part */
       copies: components['schemas']['CopyReply'][]
       /**
@@ -2547,8 +2588,12 @@ export interface components {
     }
     /** The pin of a user or of an owner. */
     RestorablePin: {
+      /** `member:PEER` or `token:NAME` that made the pin; null if it belongs to everyone */
+      author: string | null
       /** CID that is pinned */
       cid: string
+      /** The number of copies that this pin asks for; null for that of the cluster's settings */
+      copies: number | null
       /** Creation time, in milliseconds since 1970 */
       created_ms: number | null
       /** Expiry time, in milliseconds since 1970 */
@@ -2570,6 +2615,8 @@ export interface components {
        *     pin is removed first
        */
       replaces: string | null
+      /** Identifies the pin in this state, for a removal or an update of exactly what was listed */
+      revision: string
     }
     RestorablePins: {
       /** Why the list may be incomplete */
@@ -2581,7 +2628,7 @@ export interface components {
     RestoreReply: {
       /** What was not restored, and why */
       failures: string[]
-      /** ID of an upload, which continues at `/api/v1/uploads/blocks` */
+      /** ID of an upload, which continues at `/api/v2/uploads/blocks` */
       id: string
       /** Whether the backup is of this cluster, under any of its keys */
       is_same_cluster: boolean
@@ -2646,6 +2693,8 @@ export interface components {
     SamplePage: {
       /** The files' CIDs */
       cids: string[]
+      /** Not a column: the paths of folders without entries */
+      empty_folders: string[]
       /** Not a column: the paths of symbolic links and other entries that are not files */
       left_out: string[]
       /** The files' paths below the folder */
@@ -3232,6 +3281,8 @@ export interface components {
        * @default 0
        */
       unlisted_blocks: number
+      /** What else the recovery has changed */
+      warnings: string[]
     }
     /** Where blocks are. */
     TierStatus: {
@@ -3535,7 +3586,7 @@ export interface components {
             silent?: boolean
             /** Send no lines for the entries of folders */
             'roots-only'?: boolean
-            /** Keep the named roots for a push or a detached job, for a minute at most */
+            /** Keep the named roots for a push or a job, for a minute at most, and announce them to members only */
             'for-push'?: boolean
             /** A named set of import parameters */
             profile?: string
@@ -4007,7 +4058,7 @@ export interface components {
         }
         json: components['schemas']['ClusterPinsReply']
       }
-      /** Remove pins of the cluster */
+      /** Remove the caller's pins of the cluster */
       'POST /api/v0/cluster/pin/rm': {
         request: {
           query: {
@@ -4311,6 +4362,8 @@ export interface components {
             arg: string[]
             /** Replace an existing file */
             force?: boolean
+            /** Fetch blocks only when they are read; true by default; not in Kubo */
+            lazy?: boolean
             /** Create missing parent directories */
             parents?: boolean
             /** Make the change durable; true by default */
@@ -4444,6 +4497,8 @@ export interface components {
             recursive?: boolean
             /** Also ignore missing paths */
             force?: boolean
+            /** Remove only directories without entries; not in Kubo */
+            'only-empty'?: boolean
             /** Time limit of the whole request */
             timeout?: string
             /** Time limit for each missing block; not in Kubo */
@@ -6114,7 +6169,7 @@ export interface components {
       /** Restore a revision */
       'POST /api/v2/cluster/config/rollback': {
         request: {
-          /** The request body of `POST /api/v1/cluster/config/rollback`. */
+          /** The request body of `POST /api/v2/cluster/config/rollback`. */
           body: {
             /** The revision whose values are restored. */
             revision: number
@@ -6125,7 +6180,7 @@ export interface components {
       /** Vote on a proposal */
       'POST /api/v2/cluster/config/vote': {
         request: {
-          /** The request body of `POST /api/v1/cluster/config/vote`. */
+          /** The request body of `POST /api/v2/cluster/config/vote`. */
           body: {
             /** Whether this master agrees. */
             agree: boolean
@@ -6159,11 +6214,11 @@ export interface components {
       /** Create a cluster with this node as its master */
       'POST /api/v2/cluster/init': {
         request: {
-          /** The request body of `POST /api/v1/cluster/init`. */
+          /** The request body of `POST /api/v2/cluster/init`. */
           body: {
             /**
-             * Whether only members get the cluster's content.
-             * @default null
+             * Whether only members get the cluster's content; by default they do, unless the node's
+             *     setting `cluster.private` is false.
              */
             private?: boolean | null
             /**
@@ -6178,7 +6233,7 @@ export interface components {
       /** Leave the cluster */
       'POST /api/v2/cluster/leave': {
         request: {
-          /** The request body of `POST /api/v1/cluster/leave`. */
+          /** The request body of `POST /api/v2/cluster/leave`. */
           body: {
             /**
              * Leave even as the only master (which ends the cluster), with the only copy of a pin, or as a
@@ -6272,7 +6327,7 @@ export interface components {
             max_copies?: number | null
             /** The minimum number of copies. */
             min_copies?: number | null
-            /** The pins' name. An existing pin keeps its own unless one is given; an empty one removes it. */
+            /** The pins' name. Each name of a CID is a pin of its own. */
             name?: string | null
             /** Pin for this owner, independently of users and other owners. */
             owner?: string | null
@@ -6338,7 +6393,7 @@ export interface components {
         request: {
           /** The request body of the routes that change pins. */
           body: {
-            /** Remove all pins of the owner. */
+            /** Remove everyone's pins of `cids`; without any, all pins of `owner`. */
             all?: boolean | null
             /** The roots. */
             cids: string[]
@@ -6348,13 +6403,15 @@ export interface components {
             max_copies?: number | null
             /** The minimum number of copies. */
             min_copies?: number | null
-            /** Remove only the pins with this name; empty for those without one. */
+            /** Remove the pin with this name, even if another member or token made it; empty for no name. */
             name?: string | null
-            /** Remove the pins of this owner instead of the user's. */
+            /** Remove the pins of this owner instead of the caller's. */
             owner?: string | null
+            /** Remove exactly the pin that was listed with this revision; takes one CID. */
+            revision?: string | null
           }
         }
-        json: components['schemas']['ClusterPinsReply']
+        json: components['schemas']['RemovedPinsReply']
       }
       /** Show where the copies of a pin are */
       'GET /api/v2/cluster/pins/status': {
@@ -6362,24 +6419,42 @@ export interface components {
           query: {
             /** The pin's root */
             cid: string
-            /** How long to wait for its minimum of copies; with it, no buckets are looked up */
+            /** How long to wait until it is `copied`; with it, no buckets are looked up */
             wait_ms?: number
           }
         }
         json: components['schemas']['ReplicasReply']
       }
-      /** Move a pin to another CID */
+      /** Change a pin's details, or move it to another CID */
       'POST /api/v2/cluster/pins/update': {
         request: {
           body: {
-            /** The pinned root. */
+            /** The new number of copies. */
+            copies?: number | null
+            /** Follow the cluster's numbers of copies again. */
+            default_copies?: boolean | null
+            /** The new lifetime, such as `30d`, or `never`. */
+            expire_in?: string | null
+            /** The pinned root, or the followed `/ipns/` path. */
             from: string
-            /** The pin's name, if the owner has several pins of `from`. */
+            /** Labels to set; an empty value removes one. */
+            labels?: {
+              [key: string]: string
+            } | null
+            /** The maximum number of copies. */
+            max_copies?: number | null
+            /** The minimum number of copies. */
+            min_copies?: number | null
+            /** The pin's name, unless it is the caller's only pin of `from`. */
             name?: string | null
             /** The pin's owner, if it has one. */
             owner?: string | null
-            /** The new root. */
-            to: string
+            /** The new name; an empty one removes the name. */
+            rename?: string | null
+            /** Update exactly the pin that was listed with this revision. */
+            revision?: string | null
+            /** The new root, if the pin moves. */
+            to?: string | null
           }
         }
         json: components['schemas']['ClusterPinsReply']
@@ -6392,7 +6467,7 @@ export interface components {
       /** Remove a member */
       'POST /api/v2/cluster/remove': {
         request: {
-          /** The request body of `POST /api/v1/cluster/remove`. */
+          /** The request body of `POST /api/v2/cluster/remove`. */
           body: {
             /**
              * Remove the member even if it has the only copy of a pin.
@@ -6418,7 +6493,7 @@ export interface components {
       /** Change a member's role */
       'POST /api/v2/cluster/set-role': {
         request: {
-          /** The request body of `POST /api/v1/cluster/set-role`. */
+          /** The request body of `POST /api/v2/cluster/set-role`. */
           body: {
             /** The member's name, peer id or node id. */
             member: string
@@ -6436,7 +6511,7 @@ export interface components {
       /** Create a join token */
       'POST /api/v2/cluster/token': {
         request: {
-          /** The request body of `POST /api/v1/cluster/token`. */
+          /** The request body of `POST /api/v2/cluster/token`. */
           body: {
             /** Role of the nodes that join with the token. */
             role: 'master' | 'worker' | 'leecher'
@@ -6452,7 +6527,7 @@ export interface components {
       /** Revoke a join token */
       'POST /api/v2/cluster/token/revoke': {
         request: {
-          /** The request body of `POST /api/v1/cluster/token/revoke`. */
+          /** The request body of `POST /api/v2/cluster/token/revoke`. */
           body: {
             /** The token, or its id. */
             token: string
@@ -6468,7 +6543,7 @@ export interface components {
       /** Transfer the leadership */
       'POST /api/v2/cluster/transfer-leader': {
         request: {
-          /** The request body of `POST /api/v1/cluster/transfer-leader`. */
+          /** The request body of `POST /api/v2/cluster/transfer-leader`. */
           body: {
             /**
              * The next leader's name, peer id or node id; by default the master that answers first.
@@ -7097,7 +7172,7 @@ export interface components {
       /** Store records in place of this node's earlier ones */
       'POST /api/v2/meta': {
         request: {
-          /** Records about CIDs. */
+          /** Records to store. */
           body: {
             /** The records */
             records: {
@@ -7167,6 +7242,12 @@ export interface components {
                */
               type?: string | null
             }[]
+            /**
+             * Whether each record replaces this node's earlier one; otherwise it changes only the fields
+             *     and properties that it has. False by default
+             * @default false
+             */
+            replace?: boolean
           }
         }
         json: components['schemas']['MetaRecords']
@@ -7181,10 +7262,10 @@ export interface components {
         }
         json: components['schemas']['MetaPage']
       }
-      /** Store records and reply with their number only */
+      /** Change the given fields of records, and reply with their number only */
       'POST /api/v2/meta/import': {
         request: {
-          /** Records about CIDs. */
+          /** Records to store. */
           body: {
             /** The records */
             records: {
@@ -7254,6 +7335,12 @@ export interface components {
                */
               type?: string | null
             }[]
+            /**
+             * Whether each record replaces this node's earlier one; otherwise it changes only the fields
+             *     and properties that it has. False by default
+             * @default false
+             */
+            replace?: boolean
           }
         }
         json: components['schemas']['MetaImported']
@@ -7287,7 +7374,7 @@ export interface components {
       /** Remove this node's records about CIDs */
       'POST /api/v2/meta/rm': {
         request: {
-          /** The request body of `POST /api/v1/meta/rm`. */
+          /** The request body of `POST /api/v2/meta/rm`. */
           body: {
             /** The CIDs whose records are to be removed. */
             cids: string[]
@@ -7492,6 +7579,11 @@ export interface components {
               /** The percent-encoded paths of executable files. A folder stands for all files below it */
               executables?: string[]
               /**
+               * Refuse the push if it lacks files of the latest version, or has files as they were before
+               *     another member changed them. Set it for a folder whose version is not known; a `based_on` that this name never had implies it
+               */
+              keep_files?: boolean
+              /**
                * With `based_on`, up to 1,000 percent-encoded paths that exist but were left out, such as
                *     hidden ones. The push is refused if the latest version has one of them
                */
@@ -7514,6 +7606,8 @@ export interface components {
               params?: {
                 [key: string]: string
               }
+              /** The files that only their owner may read after a pull, listed like `executables` */
+              private?: string[]
               /**
                * Inputs that the version was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or
                *     CIDs
@@ -7587,11 +7681,16 @@ export interface components {
           body: {
             alias: string
             /**
+             * The id or number of the version on which the caller saw the alias, or empty if it saw no such
+             *     alias. The change is a conflict if the alias has moved since
+             */
+            expected?: string | null
+            /**
              * Datasets and models, which have separate names.
              * @enum {string}
              */
             kind: 'dataset' | 'model'
-            /** The version; with `remove` only its name counts */
+            /** The version. With `remove` the name is enough, and a version is taken as `expected` */
             reference: string
             /** @default false */
             remove?: boolean
@@ -7625,7 +7724,7 @@ export interface components {
       /** Import another repo */
       'POST /api/v2/repo/import': {
         request: {
-          /** The request body of `POST /api/v1/repo/import`. */
+          /** The request body of `POST /api/v2/repo/import`. */
           body: {
             /** The new directory for the imported files tree; by default the tree replaces the root. */
             files_to?: string | null
@@ -7746,7 +7845,7 @@ export interface components {
             /** Lets a cluster with a million task records delete those of completed tasks early, in place of refusing new ones */
             transient?: boolean
           }
-          /** The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`]. */
+          /** The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
             /**
              * Sends the task to a master instead of publishing it.
@@ -7914,7 +8013,7 @@ export interface components {
       /** Run a task on this node, without a cluster */
       'POST /api/v2/tasks/run': {
         request: {
-          /** The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`]. */
+          /** The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
             /**
              * Sends the task to a master instead of publishing it.

@@ -16,8 +16,8 @@ interface Call {
 /** The limits of one request. A character takes up to three bytes. */
 const MAX_CALLS = 1000
 const MAX_CHARACTERS = 80_000
-/** The kinds of errors with which a node refuses a request before it submits anything. */
-const REFUSALS: ErrorKind[] = ['invalid', 'denied', 'not_found']
+/** The kinds of errors with which a node refuses a whole request for one wrong call, and submits nothing. */
+const REFUSALS: ErrorKind[] = ['invalid', 'denied']
 
 export class TaskCalls {
   readonly #api: Api
@@ -85,7 +85,7 @@ export class TaskCalls {
     try {
       await this.#exchange(submissions, waits)
     } catch (error) {
-      // An earlier release lacks the route, and one wrong call must not fail the others.
+      // One wrong call must not fail the others, so each sends a request of its own.
       failure = error instanceof IPFSError && REFUSALS.includes(error.kind) ? undefined : error
     }
 

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
 import { inspect } from 'node:util'
-import { IPFSClient } from 'ipfs-kit-sdk'
+import { IPFSClient, TaskError } from 'ipfs-kit-sdk'
 import { Daemon, killAll, scratch } from '../scripts/daemon.mjs'
 
 // Tasks of the kind `gate` wait until this file exists.
@@ -17,6 +17,16 @@ const settings = { TASKS_PROGRAM_AUTHORS: 'self', TASKS_HANDLERS: `gate=/bin/sh 
 const daemon = await new Daemon('node', settings).start()
 const client = new IPFSClient({ apiUrl: daemon.url })
 after(killAll)
+
+/** The reply in the `TaskError` that a call must throw. */
+async function failure(call) {
+  const error = await call.then(
+    () => assert.fail('the call has resolved'),
+    (error) => error,
+  )
+  assert.ok(error instanceof TaskError, error)
+  return error.reply
+}
 
 test('the example runs with require', () => {
   const printed = execFileSync(process.execPath, [join(import.meta.dirname, 'example.cjs')], {
@@ -141,6 +151,13 @@ test('pins, names and metadata', async () => {
   assert.deepEqual(await client.peers(), [])
 })
 
+test('a large integer in a record keeps its digits', async () => {
+  const { cid } = await client.add('with an ID')
+  const properties = { order: JSON.rawJSON('9007199254740993'), count: 3 }
+  await client.api.call('POST /api/v2/meta', { body: { records: [{ cid, properties }] } })
+  assert.deepEqual((await client.search('count=3'))[0].properties, { order: '9007199254740993', count: 3 })
+})
+
 test('errors have kinds, and a part of a file is never taken for the whole', async () => {
   await assert.rejects(client.get('no CID'), { name: 'IPFSError', kind: 'invalid' })
   for (const wrong of [undefined, null, 5, {}]) await assert.rejects(client.add(wrong), { kind: 'invalid' })
@@ -181,12 +198,12 @@ test('a job in the foreground is listed, and its failure has a log and a command
   const [{ cid: scripts }] = await client.addAll([{ path: 'scripts/check.sh', content: script }])
   const [{ cid: over }] = await client.addAll(['bad', 'good'].map((name) => ({ path: `in/${name}`, content: name })))
 
-  const { id, cid, failed } = await client.runJob({ program: `${scripts}/check.sh`, each: true, over })
+  const { id, cid, failed } = await failure(client.runJob({ program: `${scripts}/check.sh`, each: true, over }))
   assert.equal(String(await client.get(`${cid}/good`)), 'good\n')
   assert.deepEqual(failed[0].entries, ['bad'])
   assert.match(failed[0].log, /^no good$/m)
   assert.match(failed[0].repeat, /^ipfs-kit job run /)
-  assert.deepEqual((await client.waitJob(id)).failed, failed)
+  assert.deepEqual((await failure(client.waitJob(id))).failed, failed)
 
   const { jobs } = await client.api.call('GET /api/v2/jobs', { query: { foreground: true } })
   assert.deepEqual([jobs[0].id, jobs[0].name, jobs[0].foreground], [id, 'check.sh', true])
@@ -208,15 +225,29 @@ test('cluster pins, jobs and tasks', async () => {
   await client.clusterPin(cid, { owner: 'app' })
   await client.clusterUnpin(cid, { owner: 'app' })
   assert.ok((await daemon.run('cluster', 'pin', 'ls', '--name', 'texts')).includes(cid))
-  await client.clusterUnpin(cid)
+  await client.clusterUnpin(cid, { name: 'texts' })
   assert.ok(!(await daemon.run('cluster', 'pin', 'ls')).includes(cid))
   const job = await client.waitJob((await client.submitJob({ kind: 'word-count', over: cid, chunk: 1 })).id)
   assert.equal(JSON.parse(await client.get(`${job.cid}/a`)).words, 3)
   await client.removeJob(job.id)
   await assert.rejects(client.waitJob(job.id), { kind: 'not_found' })
 
-  const { accepted, tasks } = await client.submitTasks([{ kind: 'noop' }, { kind: 'No Kind' }], { wait_ms: 20_000 })
+  const { accepted, tasks } = await failure(
+    client.submitTasks([{ kind: 'noop' }, { kind: 'No Kind' }], { wait_ms: 20_000 }),
+  )
   assert.deepEqual([accepted, ...tasks.map(({ state }) => state)], [1, 'completed', 'refused'])
+})
+
+test('a cancelled task or job is no result', async () => {
+  const blocked = { kind: 'word-count', params: { 'ipfs-kit.needs': 'absent' } }
+  const [{ cid }] = await client.addAll([{ path: 'blocked/a', content: 'text' }])
+  const task = await client.submitTask({ ...blocked, input: cid })
+  const job = await client.submitJob({ ...blocked, over: cid })
+  await client.api.call('POST /api/v2/tasks/cancel', { body: { id: task.id } })
+  await client.api.call('POST /api/v2/jobs/cancel', { query: { id: job.id } })
+
+  assert.equal((await failure(client.waitTask(task.id))).state, 'cancelled')
+  assert.equal((await failure(client.waitJob(job.id))).state, 'cancelled')
 })
 
 test('calls about tasks that overlap share a request', async (context) => {
@@ -253,4 +284,20 @@ test('each call that shares a request has its own error and signal', async () =>
 
   const malformed = [0, 1000].map((priority) => client.submitTask({ kind: 'noop', priority }))
   assert.deepEqual(await results(...malformed), ['pending', 'invalid'])
+})
+
+test('only an older daemon that lacks a route or a key suggests an upgrade', async (context) => {
+  const message = /than this client: upgrade it$/
+  const later = [{ kind: 'noop', of_a_later_release: true }]
+  await assert.rejects(client.submitTasks(later), (error) => error.kind === 'invalid' && !message.test(error.message))
+
+  const { fetch } = globalThis
+  const older = async (url, init) => {
+    const { body, status } = await fetch(url.href.replace('/stream', '/absent'), init)
+    return new Response(body, { status })
+  }
+  const { mock } = context.mock.method(globalThis, 'fetch', older)
+  const submit = () => assert.rejects(client.submitTask({ kind: 'noop' }), { kind: 'not_found', message })
+  await Promise.all([submit(), submit()])
+  assert.equal(mock.callCount(), 1)
 })

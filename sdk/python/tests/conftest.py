@@ -1,4 +1,3 @@
-import json
 import os
 import socket
 import sys
@@ -6,7 +5,7 @@ import sys
 import fsspec
 import pytest
 from contract import Contract
-from rig import Daemon
+from rig import Daemon, daemons
 
 from ipfs_kit_sdk import IPFSClient, _session
 
@@ -25,9 +24,8 @@ def master(tmp_path_factory):
     repo = tmp_path_factory.mktemp("master")
     for name in [name for name in os.environ if name.startswith("IPFS_") and name != "IPFS_KIT_BIN"]:
         del os.environ[name]
-    os.environ.update(
-        IPFS_KIT_PATH=str(repo), IPFS_KIT_CONFIG=os.devnull, IPFS_KIT_SWARM_LISTEN="/ip4/127.0.0.1/tcp/0", IPFS_KIT_LOG="warn"
-    )
+    # Also for the daemons that clients start.
+    os.environ.update(daemons.DEFAULT_VARIABLES, IPFS_KIT_PATH=str(repo), IPFS_KIT_SWARM_LISTEN="/ip4/127.0.0.1/tcp/0", IPFS_KIT_LOG="warn")
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("cache"))
     # Plugins and examples run "python3".
     os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ["PATH"]
@@ -38,11 +36,8 @@ def master(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def worker(master, tmp_path_factory):
-    token = json.loads(master.cli("cluster", "token", "create", "--role", "worker", "--format", "json"))["token"]
-    flags = ["--join", master.address, "--token", token]
-    with Daemon(
-        tmp_path_factory.mktemp("worker"), *flags, IPFS_KIT_TASKS_HANDLERS="fail=/bin/false", IPFS_KIT_TASKS_LABELS="gpus=2"
-    ) as daemon:
+    settings = {"IPFS_KIT_TASKS_HANDLERS": "fail=/bin/false", "IPFS_KIT_TASKS_LABELS": "gpus=2"}
+    with master.invite(tmp_path_factory.mktemp("worker"), **settings) as daemon:
         yield daemon
 
 

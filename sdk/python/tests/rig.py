@@ -49,6 +49,11 @@ class Daemon(daemons.Daemon):
         self.url = f"http://127.0.0.1:{self.port}"
         self.address = f"{self.ready.swarm}/p2p/{self.id}"
 
+    def invite(self, repo, **env):
+        """A new worker of this master's cluster."""
+        token = self.kit("cluster", "token", "create", "--role", "worker")["token"]
+        return Daemon(repo, "--join", self.address, "--token", token, **env)
+
 
 class Relay(socketserver.ThreadingTCPServer):
     """Passes on `budget` bytes of replies in all; after that, requests arrive and their replies are lost."""

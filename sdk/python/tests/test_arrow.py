@@ -39,6 +39,16 @@ def test_metadata_index(client, master, worker):
     assert cid in kit.query()["cid"].to_pylist()
 
 
+def test_a_record_keeps_the_keys_that_are_not_given(client):
+    cid = client.add(b"priced")["cid"]
+    client.add_record({"cid": cid, "title": "Kept", "tags": ["keep"], "stock": 1})
+
+    record = client.add_record({"cid": cid, "price": 5})
+    assert (record["title"], record["tags"], record["properties"]) == ("Kept", ["keep"], {"stock": 1, "price": 5})
+    record = client.add_record({"cid": cid, "price": 6}, replace=True)
+    assert (record["title"], record["properties"]) == (None, {"price": 6})
+
+
 def test_values_stay_values_in_a_query(client, monkeypatch):
     title = """it's "größer"), (a\\b"""
     cid = client.add_record({"cid": client.add(b"quoted")["cid"], "title": title, "loss": 0.25, "rate": 1e-5, "best": True})["cid"]

@@ -5,11 +5,12 @@ import os
 import re
 from pathlib import Path
 
+import numpy as np
 import pytest
-from rig import python
+from rig import Daemon, python
 
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
-from ipfs_kit_sdk.compat import IPFSKit
+from ipfs_kit_sdk.compat import IPFSKit, IPFSSimpleAPI
 
 
 def test_both_clients_have_the_same_calls_and_the_reference_names_them():
@@ -22,7 +23,7 @@ def test_both_clients_have_the_same_calls_and_the_reference_names_them():
 def test_high_level_calls(master, worker, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("example.txt").write_text("example")
-    api = IPFSClient(api_url=master.url)
+    api = IPFSSimpleAPI(api_url=master.url)
     assert api.get(api.add("Hello, IPFS!")["cid"]) == b"Hello, IPFS!"
     cid = api.add("example.txt")["cid"]
     assert api.get(cid) == api.read(cid) == b"example"
@@ -39,15 +40,54 @@ def test_high_level_calls(master, worker, tmp_path, monkeypatch):
     assert worker.id in [peer["Peer"] for peer in api.peers()["Peers"]]
     assert api.cluster_add("example.txt", replication_factor=3)["cid"] == cid
     assert api.cluster_status(cid)["target"] == 3
-    api.cluster_pin(cid, replication_factor=2)
-    assert api.cluster_status(cid, wait=30)["replicated"]
+    api.cluster_pin_update(cid, replication_factor=2)
+    assert api.cluster_status(cid, wait=30).items() >= {("copied", True), ("target", 2)}
     assert {peer["peer"] for peer in api.cluster_peers()} == {master.id, worker.id}
     assert api.config.get("role") == "master" and api("add", "example.txt")["cid"] == cid
     api.cluster_pin(f"/ipfs/{cid}", name="report 1", labels={"team": "a"}, expire_in="1d")
     assert [(pin["cid"], pin["name"]) for pin in api.cluster_pins(name="report*", labels={"team": "a"})] == [(cid, "report 1")]
     assert list(api.cluster_pins(labels={"team": "b"})) == []
     assert api.cluster_status()["leader"] == master.id
-    assert api.cluster_unpin(cid)["cids"] == [cid]
+    assert api.cluster_unpin(cid, all=True)["cids"] == [cid]
+
+
+def test_a_colleague_neither_changes_nor_removes_a_pin(client, worker):
+    def pins():
+        return {(pin["name"], bool(pin.get("expires_ms"))) for pin in client.cluster_pins() if pin["cid"] == cid}
+
+    cid = client.cluster_add(b"the contracts", name="contracts")["cid"]
+    colleague = IPFSClient(worker.url)
+    colleague.cluster_pin(cid, name="scratch", expire_in="1h")
+    assert pins() == {("contracts", False), ("scratch", True)}
+
+    colleague.cluster_unpin(cid)
+    with pytest.raises(errors.ConflictError):
+        colleague.cluster_unpin(cid)
+    client.cluster_pin(cid, name="contracts", expire_in="1h")
+    assert pins() == {("contracts", False)}
+
+    client.cluster_pin_update(cid, rename="drafts", expire_in="1h")
+    assert pins() == {("drafts", True)}
+    colleague.cluster_unpin(cid, name="drafts")
+    assert pins() == set()
+
+
+def test_cluster_add_returns_with_the_copies(client, worker):
+    cid = client.cluster_add(os.urandom(8 << 20))["cid"]
+    assert client.cluster_status(cid)["complete"] == 2
+
+    with pytest.warns(UserWarning, match="only 2 of 3 copies"):
+        client.cluster_add(b"more copies than members", replication_factor=3)
+
+
+def test_cluster_add_fails_below_the_minimum_of_copies(tmp_path, monkeypatch):
+    monkeypatch.setattr("ipfs_kit_sdk._copies.REQUEST_SECONDS", 1)
+    with Daemon(tmp_path) as node, IPFSClient(node.url) as client:
+        node.cli("cluster", "init")
+        node.cli("cluster", "config", "set", "pins.min_copies", "2")
+        with pytest.raises(errors.IPFSError, match="only 1 of 2 copies: too few members"):
+            client.cluster_add(b"alone")
+        assert client.cluster_add(b"alone", wait=False)["cid"] in [pin["cid"] for pin in client.cluster_pins()]
 
 
 def test_names_of_ipfs_kit_py(tmp_path):
@@ -61,10 +101,18 @@ def test_names_of_ipfs_kit_py(tmp_path):
 
 
 def test_every_form_of_content(client):
-    forms = ["a\0b", b"a\0b", bytearray(b"a\0b"), io.BytesIO(b"a\0b"), iter([b"a", b"", b"\0b"])]
+    forms = [b"a\0b", bytearray(b"a\0b"), io.BytesIO(b"a\0b"), iter([b"a", b"", b"\0b"])]
     assert {client.get(client.add(form)["cid"]) for form in forms} == {b"a\0b"}
-    assert client.get(client.add("")["cid"]) == b""
-    assert client.add("x" * 5000, cid_version=1)["cid"].startswith("baf")
+    assert client.get(client.add(b"")["cid"]) == b""
+    assert client.add(b"x" * 5000, cid_version=1)["cid"].startswith("baf")
+
+
+@pytest.mark.parametrize("text", ["checkpoints", "", "a\0b", "long " * 2000], ids=["word", "empty", "binary", "long"])
+def test_a_string_that_names_no_file_is_not_stored(client, tmp_path, monkeypatch, text):
+    monkeypatch.chdir(tmp_path)
+    for call in (client.add, client.cluster_add, IPFSKit().add):
+        with pytest.raises(FileNotFoundError, match="encode"):
+            call(text)
 
 
 def test_a_folder_gets_the_cid_of_the_command(client, master, tmp_path):
@@ -108,6 +156,27 @@ def test_tasks(client, worker):
     with pytest.raises(errors.TaskError) as failure:
         client.wait_task(waiting, timeout=60)
     assert failure.value.reply["state"] == "cancelled"
+
+
+def test_parameters_keep_their_values(tmp_path):
+    handler = tmp_path / "show"
+    handler.write_text("#!/bin/sh\ncp params.json output/\n")
+    handler.chmod(0o755)
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in/a").touch()
+    params = {"absent": None, "sizes": np.arange(1001)}
+
+    with Daemon(tmp_path / "repo", IPFS_KIT_TASKS_HANDLERS=f"show={handler}") as node, IPFSClient(node.url) as client:
+        node.cli("cluster", "init")
+        tasks = [client.submit_task("show", params=params), *client.submit_tasks([{"kind": "show", "params": params}])]
+        results = [client.wait_task(task["id"], timeout=60)["result"] for task in tasks]
+        for result in (*results, client.run_job("show", tmp_path / "in", params=params)["cid"]):
+            assert json.loads(client.get(f"{result}/params.json")) == {"sizes": str(list(range(1001)))}
+
+        with pytest.raises(TypeError, match="no text"):
+            client.submit_task("show", params={"data": b"bytes"})
+        with pytest.raises(TypeError, match="None"):
+            client.query([("title", "==", None)])
 
 
 def test_batches(client, worker):
@@ -166,7 +235,7 @@ def test_async(client, master, dead):
         async with AsyncIPFSClient([dead, master.url]) as api, asyncio.timeout(60):
             events = api.events("pins", heartbeats=True)
             assert (await anext(events))["type"] == "heartbeat"
-            added = await asyncio.gather(*(api.add(f"async {n}") for n in range(4)))
+            added = await asyncio.gather(*(api.add(b"async %d" % n) for n in range(4)))
             cid = added[3]["cid"]
             async for event in events:
                 if event["data"].get("cid") == cid:

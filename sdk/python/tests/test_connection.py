@@ -1,4 +1,5 @@
 import io
+import json
 import os
 import pickle
 import random
@@ -22,6 +23,41 @@ def test_finds_the_daemon(master, worker, monkeypatch):
     monkeypatch.setenv("IPFS_KIT_API_URL", worker.api)
     assert IPFSClient().status()["id"] == worker.id
     assert pickle.loads(pickle.dumps(IPFSClient(repo=master.repo))).status()["id"] == master.id
+
+
+def test_an_argument_beats_a_variable(master, worker, tmp_path, monkeypatch):
+    (tmp_path / "token").write_text(worker.cli("auth", "create", "exported", "--scope", "read"))
+    monkeypatch.setenv("IPFS_KIT_API_URL", worker.api)
+    monkeypatch.setenv("IPFS_KIT_API_TOKEN_FILE", str(tmp_path / "token"))
+    with pytest.raises(errors.DeniedError):
+        IPFSClient().add(b"with the exported token")
+    assert IPFSClient(token="").add(b"without a token")
+
+    local = IPFSClient(repo=master.repo)
+    assert local.status()["id"] == master.id
+    (tmp_path / "main.sh").write_text("#!/bin/sh\ncat\n")
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in/a").write_text("copied")
+    job = local.run_job(over=tmp_path / "in", program=tmp_path / "main.sh", each=True, parallel=0)
+    assert local.get(f"{job['cid']}/a") == b"copied"
+    with pytest.raises(ValueError, match="repo"):
+        IPFSClient(repo="")
+
+
+def test_a_file_in_the_working_folder_counts_only_if_it_is_named(tmp_path, monkeypatch):
+    (tmp_path / "pulled").mkdir()
+    (tmp_path / "pulled/found.py").write_text("import ipfs_kit_sdk\nclass Found(ipfs_kit_sdk.PluginBase): ...\n")
+    (tmp_path / "pulled/ipfs_config.yaml").write_text(json.dumps({"plugins": [{"name": "Found", "path": "found.py"}]}))
+    monkeypatch.chdir(tmp_path / "pulled")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("IPFS_KIT_CONFIG")
+
+    code = """
+import sys, ipfs_kit_sdk
+client = ipfs_kit_sdk.IPFSClient(repo=sys.argv[1], config_path=sys.argv[2] or None)
+print([plugin["name"] for plugin in client.list_plugins()])"""
+    assert python(code, tmp_path / "repo", "") == "[]"
+    assert python(code, tmp_path / "repo", "ipfs_config.yaml") == "['Found']"
 
 
 def test_the_daemon_of_another_repo_is_not_taken(master, tmp_path, monkeypatch):

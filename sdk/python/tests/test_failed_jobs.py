@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from rig import THIS_PYTHON, Daemon, eventually
 
-from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, _session, errors
+from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
 
 # The cluster has one member.
 pytestmark = pytest.mark.filterwarnings("ignore:.* has only 1 of 2 copies")
@@ -123,19 +123,6 @@ def test_a_corrected_function_runs_on_the_failed_file_alone(client: IPFSClient, 
     assert dict(client.read_folder(job["cid"])) == {BAD_FILE: b"3"}
 
 
-def test_the_log_is_fetched_from_a_daemon_that_does_not_send_it(
-    client: IPFSClient, job: dict[str, Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def as_earlier_release(body: bytes, decode: Callable[[bytes], Any] = _session.decode) -> Any:
-        return decode(body.replace(b'"log":', b'"unknown":').replace(b'"repeat":', b'"unknown":'))
-
-    monkeypatch.setattr(_session, "decode", as_earlier_release)
-    for call in (lambda: client.run_job(**job), lambda: client.wait_job(client.submit_job(**job)["id"])):
-        error = failure(call)
-        assert_has_input_and_log(error)
-        assert error.repeat is None
-
-
 def test_foreground_jobs_are_listed_on_request(client: IPFSClient, job: dict[str, Any]) -> None:
     id = client.run_job(**job, glob="a.txt")["id"]
 
@@ -196,3 +183,16 @@ def test_a_function_that_cannot_be_reused_warns(client: IPFSClient, numbers: Pat
     alike = {object(), object()}
     with pytest.warns(UserWarning, match="may not be reused.*set of object objects"):
         client.map(lambda path: len(alike), numbers, glob="a.txt", reuse=True, progress=False)
+
+
+def test_the_log_of_a_lost_worker_is_an_error(node: Daemon, client: IPFSClient, numbers: Path, tmp_path: Path) -> None:
+    handler = tmp_path / "talk"
+    handler.write_text("#!/bin/sh\necho hello >&2\ncp input/a.txt output/\n")
+    handler.chmod(0o755)
+
+    with node.invite(tmp_path / "worker", IPFS_KIT_TASKS_HANDLERS=f"talk={handler}"):
+        id = client.wait_job(client.submit_job("talk", numbers, glob="a.txt")["id"], timeout=90)["id"]
+        assert "hello" in "".join(line["text"] for line in client.job_logs(id))
+
+    with pytest.raises(errors.OfflineError, match="1 of the logs"):
+        list(client.job_logs(id))

@@ -17,7 +17,7 @@ from ipfs_kit_sdk.fs import IPFSFileSystem
 
 
 def test_urls_need_no_set_up(client, tmp_path):
-    cid, empty = client.add("a,b\n1,2\n")["cid"], client.add(tmp_path)["cid"]
+    cid, empty = client.add(b"a,b\n1,2\n")["cid"], client.add(tmp_path)["cid"]
     with fsspec.open(f"ipfs://{cid}", "r") as f:
         assert f.read() == "a,b\n1,2\n"
     assert pd.read_csv(f"ipfs://{cid}").to_dict("records") == [{"a": 1, "b": 2}]

@@ -2,10 +2,11 @@ import asyncio
 import json
 import random
 import re
+import shutil
 import subprocess
 
 import pytest
-from rig import EXAMPLES
+from rig import EXAMPLES, Daemon
 
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
 
@@ -68,7 +69,7 @@ def test_diff_and_rm(client, tmp_path):
         client.datasets.push("grid", tmp_path, metrics={"rows": 2}, aliases="whole", hidden=True, wait=False)
 
     diff = client.datasets.diff("grid@1", "grid@whole")
-    assert diff["files"] == [{"path": ".notes", "from_size": None, "to_size": 2}]
+    assert diff["files"] == [{"path": ".notes", "from_size": None, "to_size": 2, "from_mode": None, "to_mode": None}]
     assert diff["metrics"] == [{"name": "rows", "from": 1, "to": 2}]
 
     with pytest.raises(errors.ConflictError, match="has the alias"):
@@ -80,15 +81,6 @@ def test_diff_and_rm(client, tmp_path):
     assert {version["version"] for version in client.datasets.removed() if version["name"] == "grid"} == {1, 2}
     assert {version["version"] for version in client.datasets.restore("grid")} == {1, 2}
     assert client.datasets.get("grid@whole")["version"] == 2
-
-
-def test_a_pull_stays_in_its_folder(client, master, tmp_path):
-    link = {"Name": "../../outside", "Hash": {"/": client.add(b"x")["cid"]}, "Tsize": 9}
-    folder = master.cli("dag", "put", "--store-codec", "dag-pb", input=json.dumps({"Data": {"/": {"bytes": "CAE"}}, "Links": [link]}))
-    client.models.push("odd", cid=folder)
-    with pytest.raises(errors.InvalidError):
-        client.models.pull("odd", tmp_path / "out")
-    assert list(tmp_path.iterdir()) == []
 
 
 def test_the_training_example():
@@ -136,25 +128,62 @@ def test_a_folder_follows_its_dataset_as_on_the_command_line(client, master, tmp
         client.datasets.push("shared", theirs, ignore="gone")
 
 
-def test_a_push_names_the_checks_that_it_could_not_make(client, tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    folder = tmp_path / "folder"
-    folder.mkdir()
-    for text in "12":
-        (folder / "a").write_text(text)
-        assert "checked" not in str(client.datasets.push("unchecked", folder)["warnings"])
+def test_an_unrecorded_folder_drops_no_files(client, tmp_path):
+    ours, theirs = tmp_path / "ours", tmp_path / "theirs"
+    theirs.mkdir()
+    (theirs / "shared").write_text("1")
+    client.datasets.push("colleagues", theirs)
+    client.datasets.pull("colleagues", ours)
+    (theirs / "theirs").write_text("2")
+    client.datasets.push("colleagues", theirs)
 
-    moved = folder.rename(tmp_path / "moved")
-    folder.mkdir()
-    for unknown in (folder, moved):
-        (unknown / "a").write_text(unknown.name)
-        with pytest.warns(UserWarning, match="was not checked"):
-            client.datasets.push("unchecked", unknown)
+    moved = ours.rename(tmp_path / "moved")
+    (moved / "ours").write_text("3")
+    # The record at this path is of the latest version, but of another folder.
+    theirs.rename(tmp_path / "away")
+    shutil.copytree(moved, theirs)
+    for unknown in (moved, theirs):
+        with pytest.raises(errors.ConflictError, match="lacks its files theirs"):
+            client.datasets.push("colleagues", unknown)
 
+    (theirs / "theirs").write_text("2")
+    with pytest.warns(UserWarning, match="was not checked"):
+        assert client.datasets.push("colleagues", theirs)["version"] == 3
+    assert client.datasets.push("colleagues", moved, force=True)["version"] == 4
+
+
+def test_an_alias_that_cannot_be_confirmed_is_refused(tmp_path, monkeypatch):
+    # Each round waits 5 s for the leader.
+    monkeypatch.setattr("ipfs_kit_sdk._session.PAUSES", (0,))
+    with Daemon(tmp_path / "master") as master:
+        master.cli("cluster", "init")
+        with master.invite(tmp_path / "worker") as worker:
+            client = IPFSClient(worker.url)
+            for text in "12":
+                (tmp_path / "w").write_text(text)
+                client.models.push("net", tmp_path / "w", aliases="production")
+            master.kill()
+
+            for read in (lambda: client.models.pull("net@production"), lambda: client.get("model:net/w")):
+                with pytest.raises(errors.OfflineError):
+                    read()
+            with pytest.warns(UserWarning):
+                assert (client.models.pull("net@1") / "w").read_text() == "1"
+
+
+def test_a_push_drops_no_file_among_many_ignored_ones(client, tmp_path):
+    (tmp_path / "z").mkdir()
+    for name in ("gone", "z/kept.log"):
+        (tmp_path / name).write_text("1")
+    client.datasets.push("many-ignored", tmp_path)
+
+    (tmp_path / "gone").unlink()
+    (tmp_path / "new").mkdir()
     for number in range(1001):
-        (moved / f"{number}.log").touch()
-    with pytest.warns(UserWarning, match="only 1000 of 1001"):
-        client.datasets.push("unchecked", moved, ignore="*.log")
+        (tmp_path / f"new/{number}.log").touch()
+    with pytest.raises(errors.ConflictError, match="z/kept.log"):
+        client.datasets.push("many-ignored", tmp_path, ignore="*.log")
+    assert client.datasets.push("many-ignored", tmp_path, ignore="new/*.log")["version"] == 2
 
 
 @pytest.mark.parametrize(

@@ -90,17 +90,28 @@ def test_calls_beyond_the_size_of_a_request_are_divided(master, worker, routes):
     assert routes[STREAM] == 3 and routes.total() == 4
 
 
-def test_a_node_without_the_route_gets_single_requests(master, worker, routes, monkeypatch):
+def test_shared_calls_fail_at_a_daemon_without_the_route(master, worker, routes, monkeypatch):
     build = _session.Session._build
 
-    def of_an_earlier_release(session, node, request, seconds):
+    def misdirected(session, node, request, seconds):
         built = build(session, node, request, seconds)
         built.url = built.url.copy_with(raw_path=built.url.raw_path.replace(b"/stream", b"/absent"))
         return built
 
-    async def one(client):
-        return await client.wait_task((await client.submit_task("noop"))["id"])
+    monkeypatch.setattr(_session.Session, "_build", misdirected)
+    lone, *shared = run(master, lambda client: asyncio.gather(*map(client.submit_task, ["noop"] * 3), return_exceptions=True))
 
-    monkeypatch.setattr(_session.Session, "_build", of_an_earlier_release)
-    assert len({task["id"] for task in run(master, lambda client: asyncio.gather(*map(one, [client] * 5)))}) == 5
-    assert routes["POST /api/v2/tasks"] == 5
+    assert lone["id"] and routes == {"POST /api/v2/tasks": 1, STREAM: 1}
+    assert [type(error) for error in shared] == [errors.NotFoundError] * 2
+
+
+def test_only_an_older_daemon_suggests_an_upgrade(client, monkeypatch):
+    monkeypatch.setattr("contract.Contract.check", lambda *_: None)
+    tasks = [{"kind": "noop", "of_a_later_release": True}]
+    with pytest.raises(errors.InvalidError, match="of_a_later_release") as raised:
+        client.submit_tasks(tasks)
+    assert "upgrade" not in str(raised.value)
+
+    monkeypatch.setattr(_session, "API_REVISION", _session.API_REVISION + 1)
+    with pytest.raises(errors.InvalidError, match="of_a_later_release.*upgrade it$"):
+        client.submit_tasks(tasks)

@@ -17,6 +17,7 @@ import zarr
 from rig import Daemon
 
 from ipfs_kit_sdk import IPFSClient, errors
+from ipfs_kit_sdk.compat import IPFSSimpleAPI
 from ipfs_kit_sdk.fs import MFSFileSystem
 
 WRITER = """
@@ -144,7 +145,18 @@ def test_what_is_left_out_is_named(client: IPFSClient, tmp_path: Path) -> None:
     with pytest.warns(UserWarning, match="not files: link"):
         assert list(client.read_folder(cid)) == []
     with pytest.warns(UserWarning, match="no file 'data/trian.csv'"):
-        client.add("data/trian.csv")
+        IPFSSimpleAPI().add("data/trian.csv")
+
+
+def test_links_whose_data_is_not_stored_are_named(client: IPFSClient, tmp_path: Path) -> None:
+    (tmp_path / "snapshot/inner").mkdir(parents=True)
+    links = {"absolute": tmp_path / "blob", "inner/weights": "../../blob", "inner/alias": "../notes", "again": "inner/../notes"}
+    for name, target in links.items():
+        (tmp_path / "snapshot" / name).symlink_to(target)
+
+    for add in (client.add, client.cluster_add):
+        with pytest.warns(UserWarning, match="not the data that they lead to: absolute, inner/weights;"):
+            add(tmp_path / "snapshot")
 
 
 @pytest.mark.parametrize(("target", "reason"), [("absent", "does not exist"), ("..", "contains it")])

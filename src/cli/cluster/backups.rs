@@ -7,18 +7,19 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    backup::{self, Backup, Destination, HoldLine, Observer, Pruned, SecretKey, Storage, Verified},
-    base::{time, units::plural},
-    cli::{
-        Context, Failure, json_help,
-        output::{
-            self, bytes,
-            printable::printable,
-            progress::{Progress, ProgressArg},
-        },
+use ipfs_kit_base::{time, units::plural};
+use ipfs_kit_client::backup::{
+    self, Backup, Destination, HoldLine, Observer, Pruned, SecretKey, Storage, Verified,
+};
+use ipfs_kit_tier::{BucketAddress, BucketFolder};
+
+use crate::cli::{
+    Context, Failure, json_help,
+    output::{
+        self, bytes,
+        printable::printable,
+        progress::{Progress, ProgressArg},
     },
-    tier::{BucketAddress, BucketFolder},
 };
 
 const NOT_CHECKED: &str =
@@ -26,30 +27,29 @@ const NOT_CHECKED: &str =
 
 /// How to read and write a destination.
 #[derive(Args, Debug)]
-pub struct AccessArgs {
+pub(super) struct AccessArgs {
     /// The age key with which the destination is encrypted, as `age-keygen -o FILE` writes it
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// URL of the S3 server [default: Amazon S3]
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "AWS_ENDPOINT_URL",
-        hide_env_values = true
-    )]
+    /// URL of the S3 server [default: AWS_ENDPOINT_URL, the profile's, or Amazon S3]
+    #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
     /// The bucket's region [default: AWS_REGION, the profile's, or us-east-1]
     #[arg(long)]
     region: Option<String>,
 }
 
-pub fn is_bucket(name: &str) -> bool {
+pub(super) fn is_bucket(name: &str) -> bool {
     name.starts_with("s3://")
 }
 
 impl AccessArgs {
     /// The destination of this name, which is not opened yet.
-    pub fn destination(&self, name: &str, context: &Context) -> Result<Destination, Failure> {
+    pub(super) fn destination(
+        &self,
+        name: &str,
+        context: &Context,
+    ) -> Result<Destination, Failure> {
         let storage = if is_bucket(name) {
             let address = BucketAddress {
                 url: name.into(),
@@ -72,7 +72,7 @@ impl AccessArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct DestinationArgs {
+pub(crate) struct DestinationArgs {
     /// A folder or s3://BUCKET/PREFIX that `cluster backup --with-content` has written to
     #[arg(value_name = "DEST")]
     name: String,
@@ -87,7 +87,7 @@ impl DestinationArgs {
 }
 
 #[derive(Subcommand, Debug)]
-pub enum BackupsCommand {
+pub(crate) enum BackupsCommand {
     /// List the backups, oldest first
     #[command(after_help = json_help::<ListOutput>("Examples:
   ipfs-kit cluster backups ls /backup/cluster"))]
@@ -163,13 +163,13 @@ struct ShowOutput {
 }
 
 /// Shows the notes and the progress of a command on a destination.
-pub struct Screen<'a> {
+pub(super) struct Screen<'a> {
     context: &'a Context,
     progress: Progress,
 }
 
 impl<'a> Screen<'a> {
-    pub fn new(context: &'a Context, flag: ProgressArg, verb: &'static str) -> Self {
+    pub(super) fn new(context: &'a Context, flag: ProgressArg, verb: &'static str) -> Self {
         let progress = Progress::new(context, flag, verb, 1);
         Screen { context, progress }
     }
@@ -187,12 +187,12 @@ impl Observer for Screen<'_> {
 }
 
 /// A line for each item, after a line break. Items may have users' text.
-pub fn labelled<'a>(label: &str, items: impl IntoIterator<Item = &'a String>) -> String {
+pub(super) fn labelled<'a>(label: &str, items: impl IntoIterator<Item = &'a String>) -> String {
     let line = |item: &String| format!("\n{label}: {}", printable(item));
     items.into_iter().map(line).collect()
 }
 
-pub async fn run(command: BackupsCommand, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: BackupsCommand, context: &Context) -> Result<(), Failure> {
     match command {
         BackupsCommand::Ls(destination) => list(&destination.open(context).await?, context).await,
         BackupsCommand::Show {
@@ -313,6 +313,13 @@ async fn prune(
     context: &Context,
 ) -> Result<(), Failure> {
     let pruned = backup::prune(destination, keep, &Screen::new(context, progress, "moved")).await?;
+    if pruned.retained_bytes > 0 {
+        context.note(&format!(
+            "the bucket has versioning, so it keeps the {} that were deleted until a lifecycle \
+             rule expires noncurrent versions",
+            bytes(pruned.retained_bytes)
+        ));
+    }
     context.show(&pruned, || {
         format!(
             "deleted {}, kept {}, and freed {}",

@@ -4,24 +4,21 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::rest::{
+    cluster_gc::{ClusterGcReply, CollectedMember, UncollectedMember},
+    usage::UsageReply,
+};
+
 use super::names::Names;
-use crate::{
-    cli::{
-        Context, Failure,
-        output::{bytes, printable::printable},
-        tasks::task::with_waiting_line,
-    },
-    http::{
-        Client,
-        rest::{
-            cluster_gc::{ClusterGcReply, CollectedMember, UncollectedMember},
-            usage::UsageReply,
-        },
-    },
+use crate::cli::{
+    Context, Failure,
+    output::{bytes, printable::printable},
+    tasks::task::with_waiting_line,
 };
 
 #[derive(Args, Debug)]
-pub struct GcArgs {
+pub(crate) struct GcArgs {
     /// Delete nothing, and show what each member would delete
     #[arg(long)]
     dry_run: bool,
@@ -31,7 +28,7 @@ pub struct GcArgs {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct GcOutput {
+pub(super) struct GcOutput {
     #[serde(flatten)]
     reply: ClusterGcReply,
     /// With --dry-run, the most that each member would delete
@@ -50,7 +47,7 @@ struct Garbage {
     forgotten_bytes: u64,
 }
 
-pub async fn run(args: GcArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: GcArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     // A collection can take long, so only an explicit `--timeout` limits it.
     let patient = client.clone().with_timeout(context.timeout_or(None));
     let output = if args.dry_run {
@@ -89,24 +86,22 @@ pub async fn run(args: GcArgs, client: &Client, context: &Context) -> Result<(),
 }
 
 async fn collect(args: &GcArgs, client: &Client) -> Result<GcOutput, Failure> {
-    // Earlier releases know no parameter.
     let query = Vec::from_iter(args.forgotten.then_some(("forgotten", "true")));
     Ok(GcOutput {
-        reply: client.post_query("/api/v1/cluster/gc", &query).await?,
+        reply: client.call(routes::CLUSTER_GC, &query).await?,
         garbage: Vec::new(),
     })
 }
 
-/// It calls another route than a collection, which an earlier release would run in any case.
 async fn measure(args: &GcArgs, client: &Client) -> Result<GcOutput, Failure> {
-    let usage: UsageReply = client.get_json("/api/v1/cluster/usage", &[]).await?;
+    let usage: UsageReply = client.call(routes::CLUSTER_USAGE, &[]).await?;
     let mut reply = ClusterGcReply::default();
     let mut garbage = Vec::new();
 
     for member in usage.members {
         let peer = member.peer;
         let Some(store) = member.store else {
-            let error = "it is away or too slow, or runs an earlier release".into();
+            let error = "it is away or too slow".into();
             reply.failed.push(UncollectedMember { peer, error });
             continue;
         };
@@ -144,12 +139,17 @@ fn failure(args: &GcArgs, reply: &ClusterGcReply, answered: usize, names: &Names
 }
 
 fn line(member: &CollectedMember) -> String {
-    format!(
+    let mut line = format!(
         "{} freed {}, {} used",
         member.peer,
         bytes(member.freed_bytes),
         bytes(member.used_bytes)
-    )
+    );
+    if member.freed_bytes == 0 && member.removed_blocks > 0 {
+        let blocks = ipfs_kit_base::units::plural(member.removed_blocks, "block");
+        line.push_str(&format!("; deleted {blocks}, whose space returns later"));
+    }
+    line
 }
 
 fn garbage_line(garbage: &Garbage) -> String {
@@ -166,4 +166,25 @@ fn garbage_line(garbage: &Garbage) -> String {
         ));
     }
     line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_blocks_are_named_only_if_they_have_freed_nothing() {
+        let line_of = |removed_blocks, freed_bytes| {
+            line(&CollectedMember {
+                peer: "worker".into(),
+                removed_blocks,
+                freed_bytes,
+                used_bytes: 100,
+            })
+        };
+
+        assert!(line_of(3, 0).contains("deleted 3 blocks"));
+        assert!(!line_of(3, 50).contains("deleted"));
+        assert!(!line_of(0, 0).contains("deleted"));
+    }
 }

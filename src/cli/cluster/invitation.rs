@@ -1,12 +1,13 @@
 //! The command with which a node joins, as `cluster token create` shows it.
 
-use crate::{base::Role, http::Client};
+use ipfs_kit_base::Role;
+use ipfs_kit_client::Client;
 
 /// The most addresses in the command. A machine may have many, and only some may be reachable.
 const MAX_ADDRESSES: usize = 3;
 
 /// The command for joining through the daemon of `client`, below a line that says where to run it.
-pub async fn text(role: Role, token: &str, client: &Client) -> String {
+pub(super) async fn text(role: Role, token: &str, client: &Client) -> String {
     let all = client.id().await.map(|id| id.addresses).unwrap_or_default();
     let is_local = |address: &String| {
         ["/ip4/127.", "/ip6/::1/", "/ip6/fe80"]

@@ -1,28 +1,24 @@
 //! The leechers in `cluster status` and `cluster peers`.
 
-use crate::{
-    base::time,
-    cli::{Context, Failure, output},
-    http::{
-        Client,
-        rest::{
-            leechers::{LeechersReply, ListedLeecher},
-            member_names::NamedStatus,
-        },
-    },
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::rest::{
+    leechers::{LeechersReply, ListedLeecher},
+    member_names::NamedStatus,
 };
 
-pub async fn read(client: &Client) -> Result<Vec<ListedLeecher>, Failure> {
-    let reply: LeechersReply = client.get_json("/api/v1/cluster/leechers", &[]).await?;
+use crate::cli::{Context, Failure, output};
+
+pub(super) async fn read(client: &Client) -> Result<Vec<ListedLeecher>, Failure> {
+    let reply: LeechersReply = client.call(routes::CLUSTER_LEECHERS, &[]).await?;
     if reply.truncated {
         output::warn("the cluster has more leechers than it records, so some are not listed");
     }
     Ok(reply.leechers)
 }
 
-/// As [`read`], but a failure is only a note: the other members can be listed without a leader, and
-/// by daemons of earlier releases.
-pub async fn read_or_note(
+/// As [`read`], but a failure is only a note: the other members can be listed without a leader.
+pub(super) async fn read_or_note(
     status: &NamedStatus,
     client: &Client,
     context: &Context,
@@ -40,7 +36,7 @@ pub async fn read_or_note(
 }
 
 /// The peer ID, the role and the last contact, of which the cluster records only the day.
-pub fn describe(leecher: &ListedLeecher) -> String {
+pub(super) fn describe(leecher: &ListedLeecher) -> String {
     let seen = leecher.seen_ms.map(time::utc).unwrap_or_default();
     let contact = match seen.split_once(' ') {
         _ if leecher.connected => "connected".to_owned(),

@@ -1,25 +1,28 @@
 //! The subcommands of `cluster` that change its members.
 
+use futures::FutureExt;
+
 use clap::Subcommand;
-use serde_json::json;
+
+use ipfs_kit_base::Role;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_config::RoleChoice;
+use ipfs_kit_server::http::{
+    model::{ChangedMember, LeaderReply, LeaveReply},
+    rest::{
+        members::{LeaderRequest, LeaveRequest, MemberRequest, RemoveRequest, RoleRequest},
+        rekey::RekeyReply,
+    },
+};
 
 use super::{names::Names, rekey};
-use crate::{
-    base::Role,
-    cli::{
-        Context, Failure, Need, json_help, output::follow, reach, tasks::task::with_waiting_line,
-    },
-    config::RoleChoice,
-    http::{
-        Client,
-        model::{ChangedMember, LeaderReply, LeaveReply},
-        rest::rekey::RekeyReply,
-    },
+use crate::cli::{
+    Context, Failure, Need, json_help, output::follow, reach, tasks::task::with_waiting_line,
 };
 
 /// Changes of the cluster's members. All but `leave` need a master's daemon.
 #[derive(Subcommand, Debug)]
-pub enum MemberCommand {
+pub(crate) enum MemberCommand {
     /// Stop assigning tasks to a member, for maintenance or before removing it
     #[command(after_help = json_help::<ChangedMember>("\
 A drained master also gives up its vote as soon as another one can take it.
@@ -42,11 +45,8 @@ Examples:
     /// Remove running or lost members from the cluster
     #[command(after_help = json_help::<ChangedMember>("\
 A removed member's tasks run elsewhere, and its copies become local pins named `cluster`. It joins
-again if it is started with a valid secret or token. Several members are removed in turn, with one
-output each, until one fails. `cluster peers` lists all members, including leechers.
-
-A lost member is removed even if it has the only copy of a pin: keep its repo while
-`cluster pin ls --state under-replicated` lists any pins.
+again if it is started with a new token or a valid secret. Several members are removed in turn, with
+one output each, until one fails. `cluster peers` lists all members, including leechers.
 
 Removing a master revokes the join tokens that it created, but not its copy of the cluster's key:
 `cluster rekey` replaces that.
@@ -58,7 +58,8 @@ Examples:
         /// Name, peer ID or node ID of each member
         #[arg(value_name = "MEMBER", required = true)]
         members: Vec<String>,
-        /// Remove a member even if it has the only copy of a pin, or is an unreachable leecher
+        /// Remove a member even if it has the only copy of a pin, or is an unreachable leecher that
+        /// `cluster peers` does not list
         #[arg(long)]
         force: bool,
     },
@@ -113,58 +114,70 @@ Examples:
     },
 }
 
-pub async fn run(
+pub(super) async fn run(
     command: MemberCommand,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    let (route, body) = match &command {
-        MemberCommand::Drain { member } => ("/api/v1/cluster/drain", json!({"member": member})),
-        MemberCommand::Undrain { member } => ("/api/v1/cluster/undrain", json!({"member": member})),
+    let is_new_role = matches!(command, MemberCommand::SetRole { .. });
+    let changing = match command {
+        MemberCommand::Drain { member } => async {
+            client
+                .post(routes::CLUSTER_DRAIN, &MemberRequest { member })
+                .await
+        }
+        .boxed(),
+        MemberCommand::Undrain { member } => async {
+            client
+                .post(routes::CLUSTER_UNDRAIN, &MemberRequest { member })
+                .await
+        }
+        .boxed(),
+        MemberCommand::SetRole { member, role } => {
+            let request = RoleRequest {
+                member,
+                role: role.role(),
+            };
+            async move { client.post(routes::CLUSTER_SET_ROLE, &request).await }.boxed()
+        }
         MemberCommand::Remove { members, force } => {
-            return remove(members, *force, client, context).await;
+            return remove(&members, force, client, context).await;
         }
-        MemberCommand::SetRole { member, role } => (
-            "/api/v1/cluster/set-role",
-            json!({"member": member, "role": role.role()}),
-        ),
         MemberCommand::TransferLeader { member } => {
-            ("/api/v1/cluster/transfer-leader", json!({"member": member}))
+            return transfer_leader(member, client, context).await;
         }
-        MemberCommand::Rekey { confirm } => return rekey::run(*confirm, client, context).await,
-        MemberCommand::Leave { force } => return leave(*force, context).await,
+        MemberCommand::Rekey { confirm } => return rekey::run(confirm, client, context).await,
+        MemberCommand::Leave { force } => return leave(force, context).await,
     };
 
     let names = Names::read(client).await;
-    match command {
-        MemberCommand::TransferLeader { .. } => {
-            let reply: LeaderReply =
-                with_waiting_line(context, "another leader", client.post_json(route, &body))
-                    .await?;
-            context.show(&reply, || {
-                names.annotate(&format!("{} leads", reply.leader))
-            })
-        }
-        _ => {
-            let reply: ChangedMember =
-                with_waiting_line(context, "the cluster's log", client.post_json(route, &body))
-                    .await?;
-            warn(reply.warning.as_deref(), context);
-            context.show(&reply, || match reply.role {
-                // The state is that of its former membership: leechers have none.
-                Role::Leecher if matches!(command, MemberCommand::SetRole { .. }) => {
-                    names.annotate(&format!("{} {}", reply.peer, reply.role))
-                }
-                _ => names.annotate(&format!("{} {} {}", reply.peer, reply.role, reply.state)),
-            })
-        }
-    }
+    let reply = with_waiting_line(context, "the cluster's log", changing).await?;
+    warn(reply.warning.as_deref(), context);
+    context.show(&reply, || match reply.role {
+        // The state is that of its former membership: leechers have none.
+        Role::Leecher if is_new_role => names.annotate(&format!("{} {}", reply.peer, reply.role)),
+        _ => names.annotate(&format!("{} {} {}", reply.peer, reply.role, reply.state)),
+    })
 }
 
-pub async fn leave(force: bool, context: &Context) -> Result<(), Failure> {
+async fn transfer_leader(
+    member: Option<String>,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
+    let names = Names::read(client).await;
+    let request = LeaderRequest { member };
+    let transferring = client.post(routes::CLUSTER_TRANSFER_LEADER, &request);
+    let reply = with_waiting_line(context, "another leader", transferring).await?;
+    context.show(&reply, || {
+        names.annotate(&format!("{} leads", reply.leader))
+    })
+}
+
+pub(super) async fn leave(force: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, if force { Need::Repo } else { Need::Daemon }).await?;
-    let body = json!({"force": force});
-    let leaving = node.client().post_json("/api/v1/cluster/leave", &body);
+    let body = LeaveRequest { force };
+    let leaving = node.client().post(routes::CLUSTER_LEAVE, &body);
     let left = with_waiting_line(context, "the end of the membership", leaving).await;
     node.close().await;
 
@@ -183,8 +196,11 @@ async fn remove(
     let names = Names::read(client).await;
 
     for (done, member) in members.iter().enumerate() {
-        let body = json!({"member": member, "force": force});
-        let removing = client.post_json("/api/v1/cluster/remove", &body);
+        let body = RemoveRequest {
+            member: member.clone(),
+            force,
+        };
+        let removing = client.post(routes::CLUSTER_REMOVE, &body);
         let removed = with_waiting_line(context, "the cluster's log", removing).await;
         if removed.is_err() && members.len() > 1 {
             context.note(&format!(
@@ -205,7 +221,7 @@ async fn remove(
 
     context.note(
         "a removed node keeps its copies as its own pins, named 'cluster', and joins again if it \
-         is started with a valid secret or token",
+         is started with a new token or a valid secret",
     );
     Ok(())
 }

@@ -5,9 +5,9 @@ mod gc;
 mod invitation;
 mod leechers;
 mod members;
-pub mod names;
+pub(super) mod names;
 mod ok_to_stop;
-pub mod pins;
+pub(super) mod pins;
 mod recovery;
 mod rekey;
 mod secret;
@@ -22,6 +22,22 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
+use ipfs_kit_base::{Role, time};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_config::{RoleChoice, duration};
+use ipfs_kit_net::Privacy;
+use ipfs_kit_server::http::{
+    model::{
+        AlertsReply, ClusterResources, ListedToken, MemberReply, MemberResourcesReply, TokenReply,
+        TokenRequest, TokensReply,
+    },
+    rest::{
+        cluster::{InitRequest, RevokeRequest},
+        leechers::ListedLeecher,
+        member_names::{Named, NamedStatus},
+    },
+};
+
 use self::{
     members::MemberCommand, names::Names, pins::ClusterPinCommand, recovery::RecoveryCommand,
     settings::ClusterConfigCommand,
@@ -32,21 +48,6 @@ use super::{
     reach::{self, Need},
     schema::json_help,
     tasks::task::with_waiting_line,
-};
-use crate::{
-    base::{Role, time},
-    config::{RoleChoice, duration},
-    http::{
-        Client,
-        model::{
-            AlertsReply, ClusterReply, ClusterResources, ListedToken, MemberReply,
-            MemberResourcesReply, TokenReply, TokenRequest, TokensReply,
-        },
-        rest::{
-            leechers::ListedLeecher,
-            member_names::{Named, NamedStatus},
-        },
-    },
 };
 
 /// How often `alerts --watch` polls. The leader checks for problems at the same interval.
@@ -59,23 +60,27 @@ const ALERTS_POLL_INTERVAL: Duration = Duration::from_secs(1);
   ipfs-kit cluster token create --role worker    prints TOKEN
   ipfs-kit daemon --join ADDR --token TOKEN      on the machine that is to join
   ipfs-kit cluster status                        on any of them")]
-pub struct ClusterArgs {
+pub(super) struct ClusterArgs {
     #[command(subcommand)]
     pub command: ClusterCommand,
 }
 
 /// The subcommands of `cluster`.
 #[derive(Subcommand, Debug)]
-pub enum ClusterCommand {
+pub(super) enum ClusterCommand {
     /// Create a cluster with the running daemon as its first master
-    #[command(after_help = json_help::<ClusterReply>("Examples:
+    #[command(after_help = json_help::<NamedStatus>("Examples:
   ipfs-kit cluster init
+  ipfs-kit cluster init --public         serve Kubo and other peers
   ipfs-kit cluster init --timing wan     masters far apart"))]
     Init {
         /// Raft timeouts, to suit the latency between the masters
         #[arg(long, value_enum, default_value_t = TimingName::Lan)]
         timing: TimingName,
-        /// Serve content to members only; by default any peer that knows a CID can read it
+        /// Serve content to any peer that knows its CID
+        #[arg(long, conflicts_with = "private")]
+        public: bool,
+        /// Serve content to members only, which is the default
         #[arg(long)]
         private: bool,
     },
@@ -159,7 +164,7 @@ Examples:
 
 /// The subcommands of `cluster token`.
 #[derive(Subcommand, Debug)]
-pub enum TokenCommand {
+pub(super) enum TokenCommand {
     /// Create a token for joining the cluster; needs a master's daemon
     #[command(after_help = json_help::<TokenReply>("Examples:
   ipfs-kit cluster token create --role worker
@@ -189,7 +194,7 @@ pub enum TokenCommand {
 
 /// The values of `--timing`.
 #[derive(ValueEnum, Debug, Clone, Copy)]
-pub enum TimingName {
+pub(super) enum TimingName {
     /// Short timeouts, which grow with the round trip between masters
     Lan,
     /// Timeouts five times as long, and longer leases on tasks
@@ -221,7 +226,7 @@ struct ClusterPeer {
     addresses: Vec<String>,
 }
 
-pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     // These subcommands can run without a daemon.
     if let ClusterCommand::Recovery(command) = args.command {
         return recovery::run(command, context).await;
@@ -238,7 +243,14 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     let listed = |role: Role| context.common.role.is_none_or(|only| only.role() == role);
 
     match args.command {
-        ClusterCommand::Init { timing, private } => init(timing, private, client, context).await,
+        ClusterCommand::Init {
+            timing,
+            public,
+            private,
+        } => {
+            let is_private = (public || private).then_some(private);
+            init(timing, is_private, client, context).await
+        }
         ClusterCommand::OkToStop(args) => ok_to_stop::run(args, client, context).await,
         ClusterCommand::Gc(args) => gc::run(args, client, context).await,
         ClusterCommand::Status { check } => status::run(check, client, context).await,
@@ -259,7 +271,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
         ClusterCommand::Pin { command } => pins::pin(command, client, context).await,
         ClusterCommand::Config { command } => settings::run(command, client, context).await,
         ClusterCommand::Resources => {
-            let reading = client.get_json("/api/v1/cluster/resources", &[]);
+            let reading = client.call(routes::CLUSTER_RESOURCES, &[]);
             let mut output: ClusterResources =
                 with_waiting_line(context, "the leader's answer", reading).await?;
             output.members.retain(|member| listed(member.role));
@@ -273,7 +285,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
             })
         }
         ClusterCommand::Alerts { watch } => {
-            let reading = client.get_json("/api/v1/cluster/alerts", &[]);
+            let reading = client.call(routes::CLUSTER_ALERTS, &[]);
             let output: AlertsReply =
                 with_waiting_line(context, "the leader's answer", reading).await?;
             let names = Names::read(client).await;
@@ -290,7 +302,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
 
 async fn init(
     timing: TimingName,
-    private: bool,
+    is_private: Option<bool>,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
@@ -298,21 +310,26 @@ async fn init(
         TimingName::Lan => "lan",
         TimingName::Wan => "wan",
     };
-    let mut request = json!({"timing": timing});
-    // Earlier releases refuse keys that they do not know.
-    if private {
-        request["private"] = true.into();
-    }
+    let request = InitRequest {
+        timing: Some(timing.into()),
+        private: is_private,
+    };
 
-    let founding = client.post_json("/api/v1/cluster/init", &request);
-    let _: serde_json::Value = with_waiting_line(context, "the cluster's log", founding).await?;
+    let founding = client.post(routes::CLUSTER_INIT, &request);
+    with_waiting_line(context, "the cluster's log", founding).await?;
 
-    let created = client.cluster().await?;
+    let created = status::read(client, context).await?;
+    let readers = if created.privacy == Privacy::Private {
+        "it is private: only members read its content"
+    } else {
+        "it is public: any peer that knows a CID reads its content"
+    };
     context.show(&created, || {
         format!(
             "cluster {} created; this node is its first master\n\
+             {readers}\n\
              to add nodes: ipfs-kit cluster token create --role worker",
-            created.status.cluster
+            created.cluster
         )
     })
 }
@@ -324,7 +341,7 @@ async fn run_token(
 ) -> Result<(), Failure> {
     match command {
         TokenCommand::List => {
-            let reading = client.get_json("/api/v1/cluster/tokens", &[]);
+            let reading = client.call(routes::CLUSTER_TOKENS, &[]);
             let output: TokensReply =
                 with_waiting_line(context, "the leader's answer", reading).await?;
             context.show(&output, || {
@@ -337,8 +354,8 @@ async fn run_token(
             })
         }
         TokenCommand::Revoke { token: text } => {
-            let body = json!({"token": text});
-            let revoking = client.post_json("/api/v1/cluster/token/revoke", &body);
+            let body = RevokeRequest { token: text };
+            let revoking = client.post(routes::CLUSTER_TOKEN_REVOKE, &body);
             let output: ListedToken =
                 with_waiting_line(context, "the cluster's log", revoking).await?;
             context.show(&output, || token(&output))
@@ -380,7 +397,7 @@ async fn watch_alerts(
 
     loop {
         tokio::time::sleep(ALERTS_POLL_INTERVAL).await;
-        match client.get_json("/api/v1/cluster/alerts", &[]).await {
+        match client.call(routes::CLUSTER_ALERTS, &[]).await {
             Ok(now) if open(&now) == open(&shown) => {}
             Ok(now) => {
                 shown = now;

@@ -2,19 +2,19 @@
 
 use std::collections::HashMap;
 
-use crate::{
-    cli::output::printable::printable,
-    http::{Client, rest::member_names::NamesReply},
-};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::rest::member_names::NamesReply;
+
+use crate::cli::output::printable::printable;
 
 /// Names by peer ID.
-pub struct Names(HashMap<String, String>);
+pub(crate) struct Names(HashMap<String, String>);
 
 impl Names {
     /// Reads the names from the daemon. The result is empty if that fails.
-    pub async fn read(client: &Client) -> Names {
+    pub(crate) async fn read(client: &Client) -> Names {
         let reply: NamesReply = client
-            .get_json("/api/v1/cluster/names", &[])
+            .call(routes::CLUSTER_NAMES, &[])
             .await
             .unwrap_or_default();
         Names(
@@ -34,7 +34,7 @@ impl Names {
 
     /// Ends each line with the name of the first member in it, so that its other fields keep their
     /// positions.
-    pub fn annotate(&self, text: &str) -> String {
+    pub(crate) fn annotate(&self, text: &str) -> String {
         let line = |line| {
             self.mentioned_in(line)
                 .next()
@@ -45,7 +45,7 @@ impl Names {
 
     /// Replaces peer IDs with names. Only unique names are used, so that commands suggested in the
     /// text still work.
-    pub fn substitute(&self, text: &str) -> String {
+    pub(crate) fn substitute(&self, text: &str) -> String {
         let unique = self
             .mentioned_in(text)
             .filter(|(_, name)| self.0.values().filter(|other| other == name).count() == 1);

@@ -12,26 +12,29 @@ use serde::Serialize;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::{Role, units::plural};
+use ipfs_kit_client::{
+    Client,
+    backup::{self, Destination, Restored, Saved},
+    routes,
+};
+use ipfs_kit_cluster::{ClusterError, Recovery, Timing};
+use ipfs_kit_member::Cluster;
+use ipfs_kit_store::Repo;
+
 use super::{
     TimingName,
     backups::{self, AccessArgs, BackupsCommand, Screen, is_bucket, labelled},
 };
-use crate::{
-    backup::{self, Destination, Restored, Saved},
-    base::{Role, units::plural},
-    cli::{
-        Context, Failure, Need, json_help,
-        node::daemon::Stop,
-        output::{
-            self,
-            part_file::{PRIVATE, PartFile},
-            progress::ProgressArg,
-        },
-        reach,
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    node::daemon::Stop,
+    output::{
+        self,
+        part_file::{PRIVATE, PartFile},
+        progress::ProgressArg,
     },
-    cluster::{Cluster, ClusterError, Recovery, Timing},
-    http::Client,
-    store::Repo,
+    reach,
 };
 
 /// How long an interrupted backup may take to give up its lock and its holds.
@@ -39,13 +42,13 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Recovery from the loss of masters.
 #[derive(Subcommand, Debug)]
-pub enum RecoveryCommand {
+pub(crate) enum RecoveryCommand {
     /// Back up the cluster, with or without its content; needs a master's daemon
     #[command(after_help = json_help::<BackupOutput>("\
 Every backup has the cluster's state and key, so keep it secret: it lets any node join as a master.
 With --with-content, it also has the metadata records and all content of one moment. Only blocks
 that the destination lacks are read, also after an interruption. The exit code is 1 if content is
-missing. The access key of a bucket comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a web
+missing, also from an older backup. The access key of a bucket comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a web
 identity, a container's role, or AWS_PROFILE.
 
 Examples:
@@ -83,7 +86,8 @@ nothing, and can be repeated. The exit code is 1 if anything is missing.
 
 Otherwise it makes this node the first master of the saved cluster, after all masters were lost. The
 repo must not belong to a cluster, and its daemon must be stopped. Workers find the new master when
-they are started with `daemon --join ADDR` and a new token.
+they are started with `daemon --join ADDR` and a new token. While the saved cluster runs, try this
+only with --rehearse.
 
 Examples:
   ipfs-kit cluster restore --with-content /backup/cluster
@@ -93,7 +97,7 @@ Examples:
 }
 
 #[derive(Args, Debug)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// File to create; with --with-content, a folder or s3://BUCKET/PREFIX to add the backup to
     #[arg(value_name = "DEST")]
     file: PathBuf,
@@ -110,7 +114,7 @@ pub struct BackupArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// The file, folder or s3://BUCKET/PREFIX that `cluster backup` has written
     #[arg(value_name = "SOURCE")]
     file: PathBuf,
@@ -120,6 +124,9 @@ pub struct RestoreArgs {
     /// Restore only this: a pin's CID or name, `dataset:NAME[@VERSION]` or `model:NAME[@VERSION]`
     #[arg(long, value_name = "WHAT")]
     only: Vec<String>,
+    /// Give the restored cluster a new key and ID, so that it cannot affect the saved one
+    #[arg(long, conflicts_with_all = ["with_content", "only"])]
+    rehearse: bool,
     /// The ID or number of a backup with content [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
@@ -165,7 +172,7 @@ struct RecoveryOutput {
     removed: Vec<String>,
 }
 
-pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Failure> {
     match command {
         RecoveryCommand::Backup(args) if args.with_content => {
             Box::pin(backup_content(args, context)).await
@@ -226,7 +233,7 @@ async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failu
     drop(screen);
 
     let text = format!(
-        "backup {} in {name}: {}, {} and {}, {} in all\nread {}, wrote {}{}{}",
+        "backup {} in {name}: {}, {} and {}, {} in all\nread {}, wrote {}{}{}{}",
         saved.backup,
         plural(saved.pins, "pin"),
         plural(saved.versions, "version"),
@@ -236,8 +243,11 @@ async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failu
         output::bytes(saved.written_bytes),
         labelled("left out", &saved.left_out),
         labelled("incomplete", &saved.incomplete),
+        labelled("damaged older backup", &saved.damaged),
     );
     let is_complete = saved.incomplete.is_empty();
+    // A known loss must not fail every backup, and so stop the prunes that follow them.
+    let has_found_loss = saved.has_found_damage && !saved.damaged.is_empty();
     let output = BackupOutput {
         file: name.into(),
         size: saved.written_bytes,
@@ -245,13 +255,19 @@ async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failu
     };
     context.show(&output, || text)?;
 
-    if is_complete {
-        return Ok(());
+    if !is_complete {
+        return Err(Failure::new(
+            "the backup is incomplete, because no member has sent some blocks; everything else is \
+             saved. See `ipfs-kit cluster status`, and run the command again",
+        ));
     }
-    Err(Failure::new(
-        "the backup is incomplete, because no member has sent some blocks; everything else is \
-         saved. See `ipfs-kit cluster status`, and run the command again",
-    ))
+    if has_found_loss {
+        return Err(Failure::new(
+            "the new backup is complete, but older ones have lost content that the cluster no \
+             longer has; `ipfs-kit cluster backups verify` lists it",
+        ));
+    }
+    Ok(())
 }
 
 async fn save_until_signal(
@@ -355,7 +371,11 @@ async fn restore_state(args: RestoreArgs, context: &Context) -> Result<(), Failu
     let unpacked = state.map(|state| unpack(&repo, &state)).transpose()?;
     let file = unpacked.as_ref().map_or(&*args.file, |file| file.path());
 
-    let restored = Cluster::restore(&repo, file).await;
+    let restored = if args.rehearse {
+        Cluster::rehearse(&repo, file).await
+    } else {
+        Cluster::restore(&repo, file).await
+    };
     drop(unpacked);
 
     // At once: the next backup of this cluster would lack them, and become the one to restore.
@@ -421,7 +441,7 @@ async fn backup_state(args: BackupArgs, context: &Context) -> Result<(), Failure
 
     // The master writes a snapshot before it sends the first byte.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
-    let mut reply = client.get_bytes("/api/v1/cluster/backup").await?;
+    let mut reply = client.call(routes::CLUSTER_BACKUP, &[]).await?;
     let mut size = 0;
     while let Some(piece) = reply.next().await? {
         part.file().write_all(&piece).map_err(failed)?;
@@ -447,7 +467,7 @@ async fn backup_state(args: BackupArgs, context: &Context) -> Result<(), Failure
 /// Opens the repo, which no daemon may use.
 async fn open(context: &Context) -> Result<Repo, Failure> {
     let config = context.config()?;
-    let opening = crate::base::spawn_blocking(move || Repo::open(&config.repo, config.store));
+    let opening = ipfs_kit_base::spawn_blocking(move || Repo::open(&config.repo, config.store));
     Ok(opening.await.map_err(|e| Failure::new(e.to_string()))??)
 }
 

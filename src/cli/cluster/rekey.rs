@@ -1,12 +1,15 @@
 //! `cluster rekey`.
 
-use super::names::Names;
-use crate::{
-    cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
-    http::{Client, rest::rekey::RekeyReply},
-};
+use ipfs_kit_client::{Client, routes};
 
-pub async fn run(is_confirmed: bool, client: &Client, context: &Context) -> Result<(), Failure> {
+use super::names::Names;
+use crate::cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line};
+
+pub(super) async fn run(
+    is_confirmed: bool,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     if !is_confirmed {
         return Err(Failure::new(
             "this changes the cluster's ID, ends all join tokens and the cluster secret, and \
@@ -16,7 +19,7 @@ pub async fn run(is_confirmed: bool, client: &Client, context: &Context) -> Resu
 
     let names = Names::read(client).await;
     let patient = client.clone().with_timeout(context.timeout_or(None));
-    let replacing = patient.post_query::<RekeyReply>("/api/v1/cluster/rekey", &[]);
+    let replacing = patient.call(routes::CLUSTER_REKEY, &[]);
     let reply = with_waiting_line(context, "the members", replacing).await?;
 
     context.show(&reply, || {

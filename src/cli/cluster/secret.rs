@@ -6,12 +6,11 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::{Role, random},
-    cli::{Context, Failure, json_help},
-    cluster::{model::secret::Secret, read_secrets},
-    config::RoleChoice,
-};
+use ipfs_kit_base::{Role, random};
+use ipfs_kit_cluster::{model::secret::Secret, read_secrets};
+use ipfs_kit_config::RoleChoice;
+
+use crate::cli::{Context, Failure, json_help};
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<SecretOutput>("\
@@ -21,7 +20,7 @@ secret admits its role and lesser ones, and is the same each time.
 Examples:
   ipfs-kit cluster secret > master.secret
   ipfs-kit cluster secret | tee master.secret | ipfs-kit cluster secret --role worker --from -"))]
-pub struct SecretArgs {
+pub(crate) struct SecretArgs {
     /// Derive a secret from each secret in this file; `-` is standard input
     #[arg(long, value_name = "FILE", requires = "role")]
     from: Option<PathBuf>,
@@ -38,7 +37,7 @@ struct SecretOutput {
     secrets: Vec<String>,
 }
 
-pub fn run(args: &SecretArgs, context: &Context) -> Result<(), Failure> {
+pub(super) fn run(args: &SecretArgs, context: &Context) -> Result<(), Failure> {
     let role = args.role.map_or(Role::Master, RoleChoice::role);
     let sources = match &args.from {
         None if role == Role::Master => vec![Secret::new(random::bytes())],

@@ -1,22 +1,21 @@
 //! `cluster config`: the settings of the cluster, their changes, and the masters' votes on them.
 
 use clap::Subcommand;
-use serde_json::json;
 
-use crate::{
-    base::time,
-    cli::{Context, Failure, json_help, tasks::task::with_waiting_line},
-    cluster::view::ShownState,
-    config::{LIVE, cluster_keys, keys},
-    http::{
-        Client,
-        model::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
-    },
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_cluster::view::ShownState;
+use ipfs_kit_config::{LIVE, cluster_keys, keys};
+use ipfs_kit_server::http::{
+    model::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
+    rest::cluster_config::{RollbackRequest, SettingRequest, VoteRequest},
 };
+
+use crate::cli::{Context, Failure, json_help, tasks::task::with_waiting_line};
 
 /// The subcommands of `cluster config`. Those that change something need a master's daemon.
 #[derive(Subcommand, Debug)]
-pub enum ClusterConfigCommand {
+pub(crate) enum ClusterConfigCommand {
     /// Show the settings of the cluster
     #[command(after_help = json_help::<SettingsReply>("Examples:
   ipfs-kit cluster config show"))]
@@ -183,24 +182,24 @@ fn history(reply: &HistoryReply) -> String {
     }
 }
 
-pub async fn run(
+pub(super) async fn run(
     command: ClusterConfigCommand,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    const ROUTE: &str = "/api/v1/cluster/config";
     let log = "the cluster's log";
 
     match command {
         ClusterConfigCommand::Show => {
-            let reading = client.get_json(ROUTE, &[]);
+            let reading = client.call(routes::CLUSTER_CONFIG, &[]);
             let reply = with_waiting_line(context, "the leader's answer", reading).await?;
             context.show(&reply, || settings_text(&reply))
         }
         ClusterConfigCommand::Set { key, value } => {
-            let body = json!({"key": key, "value": value});
+            let body = SettingRequest { key, value };
             let reply: SettingReply =
-                with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
+                with_waiting_line(context, log, client.post(routes::CLUSTER_CONFIG_SET, &body))
+                    .await?;
             context.show(&reply, || line(&reply))?;
 
             warn_of_absent_members(&reply.key, Some(reply.value), client, context).await;
@@ -210,8 +209,8 @@ pub async fn run(
             Ok(())
         }
         ClusterConfigCommand::Propose { key, value } => {
-            let body = json!({"key": key, "value": value});
-            let proposing = client.post_json("/api/v1/cluster/config/propose", &body);
+            let body = SettingRequest { key, value };
+            let proposing = client.post(routes::CLUSTER_CONFIG_PROPOSE, &body);
             let reply: ProposalReply = with_waiting_line(context, log, proposing).await?;
             warn_of_absent_members(&reply.key, reply.value, client, context).await;
             context.show(&reply, || proposal(&reply))
@@ -220,20 +219,23 @@ pub async fn run(
             proposal: number,
             against,
         } => {
-            let body = json!({"proposal": number, "agree": !against});
-            let voting = client.post_json("/api/v1/cluster/config/vote", &body);
+            let body = VoteRequest {
+                proposal: number,
+                agree: !against,
+            };
+            let voting = client.post(routes::CLUSTER_CONFIG_VOTE, &body);
             let reply: ProposalReply = with_waiting_line(context, log, voting).await?;
             warn_of_absent_members(&reply.key, reply.value, client, context).await;
             context.show(&reply, || proposal(&reply))
         }
         ClusterConfigCommand::History => {
-            let reading = client.get_json("/api/v1/cluster/config/history", &[]);
+            let reading = client.call(routes::CLUSTER_CONFIG_HISTORY, &[]);
             let reply = with_waiting_line(context, "the leader's answer", reading).await?;
             context.show(&reply, || history(&reply))
         }
         ClusterConfigCommand::Rollback { revision } => {
-            let body = json!({"revision": revision});
-            let restoring = client.post_json("/api/v1/cluster/config/rollback", &body);
+            let body = RollbackRequest { revision };
+            let restoring = client.post(routes::CLUSTER_CONFIG_ROLLBACK, &body);
             let reply: RollbackReply = with_waiting_line(context, log, restoring).await?;
             context.show(&reply, || lines(&reply.settings))
         }

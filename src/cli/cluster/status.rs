@@ -1,18 +1,16 @@
 //! `cluster status`, whose text fits in 100 columns.
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_net::Privacy;
+use ipfs_kit_server::http::{
+    model::MemberReply,
+    rest::{leechers::ListedLeecher, member_names::NamedStatus},
+};
+
 use super::{leechers, names::Names};
-use crate::{
-    base::time,
-    cli::{
-        Context, Failure, args::Format, output::printable::printable,
-        tasks::task::with_waiting_line,
-    },
-    http::{
-        Client,
-        model::MemberReply,
-        rest::{leechers::ListedLeecher, member_names::NamedStatus},
-    },
-    net::Privacy,
+use crate::cli::{
+    Context, Failure, args::Format, output::printable::printable, tasks::task::with_waiting_line,
 };
 
 const WIDTH: usize = 100;
@@ -23,16 +21,16 @@ const NAME_WIDTH: usize = 23;
 const LEECHER_NAME_WIDTH: usize = 21;
 const MAX_LEECHER_LINES: usize = 10;
 
-pub async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Failure> {
+pub(super) async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Failure> {
     Ok(with_waiting_line(
         context,
         "a master's answer",
-        client.get_json("/api/v1/cluster/status", &[]),
+        client.call(routes::CLUSTER_STATUS, &[]),
     )
     .await?)
 }
 
-pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(check: bool, client: &Client, context: &Context) -> Result<(), Failure> {
     let status = read(client, context).await?;
     let mut warnings = status.warnings.clone();
     let mut notes = status.notes.clone();
@@ -139,8 +137,12 @@ fn text(
         field("privacy", privacy),
     ];
     if let Some(seconds) = status.backup_age_seconds {
-        let age = time::span(seconds.saturating_mul(1_000));
-        lines.push(field("backup", &format!("{age} old")));
+        let span = |seconds: u64| time::span(seconds.saturating_mul(1_000));
+        let read = match status.backup_read_age_seconds {
+            Some(seconds) => format!("all read within {}", span(seconds)),
+            None => "not all read yet".into(),
+        };
+        lines.push(field("backup", &format!("{} old; {read}", span(seconds))));
     }
     lines.push("members".into());
 

@@ -1,20 +1,20 @@
 //! `cluster usage`.
 
-use super::names::Names;
-pub(super) use crate::http::rest::usage::UsageReply;
-use crate::{
-    cli::{
-        Context, Failure,
-        content::why::owner_text,
-        output::{bytes, printable::printable},
-        tasks::task::with_waiting_line,
-    },
-    cluster::{model::MemberState, view::ShownState},
-    http::{Client, rest::usage::MemberUsage},
-};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_cluster::{model::MemberState, view::ShownState};
+use ipfs_kit_server::http::rest::usage::MemberUsage;
 
-pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
-    let reading = client.get_json("/api/v1/cluster/usage", &[]);
+use super::names::Names;
+use crate::cli::{
+    Context, Failure,
+    content::why::owner_text,
+    output::{bytes, printable::printable},
+    tasks::task::with_waiting_line,
+};
+pub(super) use ipfs_kit_server::http::rest::usage::UsageReply;
+
+pub(super) async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
+    let reading = client.call(routes::CLUSTER_USAGE, &[]);
     let usage: UsageReply = with_waiting_line(context, "the members' sizes", reading).await?;
 
     let names = Names::read(client).await;

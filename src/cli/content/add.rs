@@ -7,35 +7,34 @@ use futures::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::{text_file, time};
+use ipfs_kit_client::{
+    AddOptions, Added, Client, ClientError,
+    incremental::{Incremental, Uploaded},
+    survey::{hidden_warning, ignored_note, links_warning},
+};
+use ipfs_kit_ipfs::content::{IgnoreRules, LeftOut, WalkOptions};
+use ipfs_kit_server::http::{model::MetaRecord, rest::uploads::UploadRequest};
+
 use super::meta;
-use crate::{
-    base::{text_file, time},
-    cli::{
-        Context, Failure, Need, cluster, json_help,
-        output::{
-            bytes,
-            printable::printable,
-            progress::{Progress, ProgressArg},
-        },
-        reach,
-        several::{Errors, FastProvide, MAX_CONCURRENT, Parallel},
-        upload,
+use crate::cli::{
+    Context, Failure, Need, cluster, json_help,
+    output::{
+        bytes,
+        printable::printable,
+        progress::{Progress, ProgressArg},
     },
-    content::{IgnoreRules, WalkOptions},
-    http::{
-        Client,
-        client::{
-            AddOptions, Added, ClientError,
-            incremental::{Incremental, Uploaded},
-        },
-        model::MetaRecord,
-        rest::uploads::UploadRequest,
-    },
+    reach,
+    several::{Errors, FastProvide, MAX_CONCURRENT, Parallel},
+    upload,
 };
 
 /// Adds files and folders, pins them and prints their CIDs. CIDs equal Kubo's.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<AddOutput>("Examples:
+#[command(after_help = json_help::<AddOutput>("A folder's hidden files are left out, and so is what a \
+.ipfsignore in it names.
+
+Examples:
   ipfs-kit add notes.txt              one file
   ipfs-kit add -r photos videos       two folders, recursively
   ipfs-kit add notes.txt --title Notes --tag draft     found by `meta query tag=draft`
@@ -46,7 +45,7 @@ use crate::{
   ipfs-kit add -r --ignore '*.log' --ignore-rules-path .gitignore project
   ipfs-kit add -n --profile unixfs-v1-2025 film.mkv     only its CID
   tar c photos | ipfs-kit add         standard input"))]
-pub struct AddArgs {
+pub(crate) struct AddArgs {
     /// Files and folders; - is standard input
     #[arg(value_name = "PATH", default_value = "-")]
     pub paths: Vec<PathBuf>,
@@ -56,7 +55,7 @@ pub struct AddArgs {
     /// Include files whose names begin with a dot
     #[arg(short = 'H', long)]
     pub hidden: bool,
-    /// Skip files and folders that match a gitignore rule; rules apply to names, not paths
+    /// Skip files and folders that match a gitignore rule
     #[arg(long, value_name = "RULE")]
     pub ignore: Vec<String>,
     /// Read --ignore rules from this file, one per line
@@ -130,7 +129,7 @@ impl From<Added> for Root {
 
 /// Options for the text form.
 #[derive(Args, Debug)]
-pub struct PrintOptions {
+pub(crate) struct PrintOptions {
     /// Print only CIDs
     #[arg(short, long)]
     pub quiet: bool,
@@ -146,7 +145,7 @@ pub struct PrintOptions {
 
 /// Options for storing and pinning.
 #[derive(Args, Debug)]
-pub struct StoreOptions {
+pub(crate) struct StoreOptions {
     /// Compute CIDs only; store nothing
     #[arg(short = 'n', long, conflicts_with = "copies")]
     pub only_hash: bool,
@@ -170,9 +169,12 @@ pub struct StoreOptions {
     pub cluster: bool,
     #[command(flatten)]
     pub copies: cluster::pins::CopyOptions,
-    /// Wait until the cluster has the minimum number of copies; implies --cluster
-    #[arg(long, conflicts_with = "only_hash")]
+    /// Wait until the cluster has its copies, as --cluster does by default; implies --cluster
+    #[arg(long, conflicts_with = "only_hash", hide_short_help = true)]
     wait: bool,
+    /// Return before the cluster has copied the content; keep this node running until it has
+    #[arg(long, conflicts_with = "wait", hide_short_help = true)]
+    no_wait: bool,
     /// Add a tag to the content's metadata record, for `meta query`; may be repeated
     #[arg(long = "tag", value_name = "TAG", conflicts_with = "only_hash")]
     pub tags: Vec<String>,
@@ -232,7 +234,7 @@ impl StoreOptions {
 /// Options that change the CIDs.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options that change the CIDs")]
-pub struct CidOptions {
+pub(crate) struct CidOptions {
     /// unixfs-v0-2015 (Kubo's default) or unixfs-v1-2025; the options below change parts of it
     #[arg(long, value_name = "NAME")]
     pub profile: Option<String>,
@@ -280,7 +282,7 @@ fn octal(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "expected an octal mode such as 0644".into())
 }
 
-pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     if args.store.nocopy || args.store.fscache {
         return Err(Failure::new(
             "`--nocopy` and `--fscache` are not supported: this node has no filestore and keeps \
@@ -295,7 +297,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     args.store.copies.check()?;
     args.provide.warn_if_set();
 
-    let options = options(&args, context)?;
+    let options = options(&args)?;
     context.note_stdin(&args.paths);
     let need = if args.store.only_hash {
         Need::Read
@@ -323,6 +325,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     // Roots that were streamed to the cluster instead of stored here, with their lease owners.
     let mut streamed = Vec::new();
     let mut warnings = Vec::new();
+    let mut left_out = LeftOut::default();
     let incremental = &incremental(&args, context);
     let concurrent_adds = if incremental.is_some() && !are_small(&args.paths) {
         1
@@ -341,11 +344,12 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         while let Some((paths, added)) = uploads.next().await {
             progress.item_done(added.is_ok());
             match added {
-                Ok(uploaded) => {
+                Ok(mut uploaded) => {
                     if let Some(owner) = uploaded.lease_owner {
                         streamed.push((uploaded.added.cid.clone(), owner));
                     }
                     warnings.extend(uploaded.warnings);
+                    left_out.extend(std::mem::take(&mut uploaded.added.left_out));
                     roots.push(uploaded.added);
                 }
                 Err(error) => errors.add(&paths[0].display().to_string(), error),
@@ -357,6 +361,12 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         .await;
     drop(uploads);
     drop(progress);
+
+    warnings.extend(hidden_warning(&left_out.hidden));
+    warnings.extend(links_warning(&left_out.link_targets));
+    if let Some(note) = ignored_note(&left_out.ignored) {
+        context.note(&note);
+    }
 
     let mut cluster_pins = Vec::new();
     if args.store.is_for_cluster() && !roots.is_empty() {
@@ -377,10 +387,8 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     }
 
     write_metadata(node.client(), &roots, &args.store).await?;
-    if args.store.wait {
-        let waiting =
-            cluster::pins::wait_for_copies(node.client(), context, &cluster_pins, time::now());
-        args.store.copies.warn_if_lacking(&waiting.await?);
+    if !cluster_pins.is_empty() && !args.store.no_wait {
+        cluster::pins::wait_for_copies(node.client(), context, &cluster_pins, time::now()).await?;
     }
     node.close().await;
 
@@ -510,8 +518,8 @@ impl AddOutput {
     }
 }
 
-/// Reads the rules of `--ignore-rules-path` and `--ignore`, and notes those that cannot match.
-fn ignore_rules(args: &AddArgs, context: &Context) -> Result<IgnoreRules, Failure> {
+/// Reads the rules of `--ignore-rules-path` and `--ignore`.
+fn ignore_rules(args: &AddArgs) -> Result<IgnoreRules, Failure> {
     const MAX_FILE_BYTES: u64 = 16 << 20;
 
     let mut lines = Vec::new();
@@ -524,34 +532,33 @@ fn ignore_rules(args: &AddArgs, context: &Context) -> Result<IgnoreRules, Failur
         lines.extend(text.replace("[\n]", "[\r]").lines().map(str::to_owned));
     }
 
-    for line in &lines {
-        if line.contains(char::REPLACEMENT_CHARACTER) && !line.starts_with('#') {
-            context.note(&format!(
-                "note: the rule `{}` is not UTF-8, so it matches no name that is; save the file \
-                 as UTF-8",
-                printable(line)
-            ));
-        }
+    let is_garbled =
+        |line: &&String| line.contains(char::REPLACEMENT_CHARACTER) && !line.starts_with('#');
+    if let Some(line) = lines.iter().find(is_garbled) {
+        return Err(Failure::new(format!(
+            "the rule `{}` is not UTF-8, so it would match no name that is; save the file as UTF-8",
+            printable(line)
+        )));
     }
     lines.extend(args.ignore.iter().cloned());
 
-    let (rules, unmatched) = IgnoreRules::parse(lines.iter().map(String::as_str));
-    for line in unmatched {
-        context.note(&format!(
-            "note: the rule `{line}` matches nothing: rules apply to the names of files and \
-             folders, not to paths"
-        ));
+    // Kubo matches only names, and would add what a rule such as `keys/` excludes.
+    let lines = lines.iter().map(String::as_str);
+    match IgnoreRules::parse(lines.clone()) {
+        (of_names, unmatched) if unmatched.is_empty() => Ok(of_names),
+        _ => IgnoreRules::default()
+            .with_paths(lines)
+            .map_err(|reason| Failure::new(printable(&format!("invalid ignore rule: {reason}")))),
     }
-
-    Ok(rules)
 }
 
-fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
+fn options(args: &AddArgs) -> Result<AddOptions, Failure> {
     let walk = WalkOptions {
         recursive: args.recursive,
         hidden: args.hidden,
-        rules: ignore_rules(args, context)?,
+        rules: ignore_rules(args)?,
         dereference: args.dereference_symlinks,
+        ..WalkOptions::default()
     };
 
     let store = &args.store;

@@ -6,25 +6,25 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::BlockOptions;
+use ipfs_kit_server::http::model::BlockReply;
+
 use super::pin::{check_paths, path_or_stdin};
-use crate::{
-    cli::{Context, Failure, Need, json_help, output, reach, several::BigBlocks},
-    http::{client::BlockOptions, model::BlockReply},
-};
+use crate::cli::{Context, Failure, Need, json_help, output, reach, several::BigBlocks};
 
 /// Reads, stores and removes single blocks.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit block stat CID
   echo hello | ipfs-kit block put")]
-pub struct BlockArgs {
+pub(crate) struct BlockArgs {
     #[command(subcommand)]
     pub command: BlockCommand,
 }
 
 /// The subcommands of `block`.
 #[derive(Subcommand, Debug)]
-pub enum BlockCommand {
+pub(crate) enum BlockCommand {
     /// Write a block's bytes to standard output
     Get(GetArgs),
     /// Store bytes as blocks and print their CIDs
@@ -40,7 +40,7 @@ pub enum BlockCommand {
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit block get CID > block")]
-pub struct GetArgs {
+pub(crate) struct GetArgs {
     /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
@@ -51,7 +51,7 @@ pub struct GetArgs {
 #[command(after_help = json_help::<PutOutput>("Examples:
   echo hello | ipfs-kit block put
   ipfs-kit block put --cid-codec dag-cbor --mhtype blake3 value.cbor"))]
-pub struct PutArgs {
+pub(crate) struct PutArgs {
     /// Files, one for each block; - is standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
@@ -75,7 +75,7 @@ pub struct PutArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Block>("Examples:
   ipfs-kit block stat CID"))]
-pub struct StatArgs {
+pub(crate) struct StatArgs {
     /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
@@ -86,7 +86,7 @@ pub struct StatArgs {
 #[command(after_help = json_help::<RmOutput>("Examples:
   ipfs-kit block rm CID OTHER
   ipfs-kit block rm --force CID     succeed even if it is not in the repo"))]
-pub struct RmArgs {
+pub(crate) struct RmArgs {
     /// CIDs, or paths below them
     #[arg(value_name = "CID[/PATH]", required = true)]
     pub paths: Vec<String>,
@@ -132,7 +132,7 @@ impl From<BlockReply> for Block {
     }
 }
 
-pub async fn run(args: BlockArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: BlockArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         BlockCommand::Get(args) => get(args, context).await,
         BlockCommand::Put(args) => put(args, context).await,

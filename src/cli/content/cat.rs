@@ -28,7 +28,7 @@ Examples:
   ipfs-kit cat CID --offset 1000 --length 100     a part of it
   ipfs-kit cat CID --timeout 5s                   fail after five seconds without data"
 )]
-pub struct CatArgs {
+pub(crate) struct CatArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -45,7 +45,7 @@ pub struct CatArgs {
 /// Maximum number of files in one command: the node holds all of them open.
 const MAX_FILES: usize = 256;
 
-pub async fn run(args: CatArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: CatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     if paths.len() > MAX_FILES {
         let count = paths.len();

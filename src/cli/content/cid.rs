@@ -6,18 +6,19 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::text_file,
-    cli::{Context, Failure, json_help, output},
+use ipfs_kit_base::{
     dag::{
         cids::{BASES, FORMAT_HELP, Rewrite},
         codec::names,
     },
-    http::{
-        model::dag::{CidFormatted, InspectedBase, InspectedCodec, InspectedHash},
-        rpc::cid::{formatted, inspected},
-    },
+    text_file,
 };
+use ipfs_kit_server::http::{
+    model::dag::{CidFormatted, InspectedBase, InspectedCodec, InspectedHash},
+    rpc::cid::{formatted, inspected},
+};
+
+use crate::cli::{Context, Failure, json_help, output};
 
 /// Maximum number of bytes to read from standard input.
 const MAX_INPUT_BYTES: u64 = 64 * 1024 * 1024;
@@ -27,14 +28,14 @@ const MAX_INPUT_BYTES: u64 = 64 * 1024 * 1024;
 #[command(after_help = "Examples:
   ipfs-kit cid inspect CID
   ipfs-kit cid base32 CID")]
-pub struct CidArgs {
+pub(crate) struct CidArgs {
     #[command(subcommand)]
     pub command: CidCommand,
 }
 
 /// The subcommands of `cid`.
 #[derive(Subcommand, Debug)]
-pub enum CidCommand {
+pub(crate) enum CidCommand {
     /// Convert CIDs to another version, codec, multibase or format
     Format(FormatArgs),
     /// Convert CIDs to version 1 in base32
@@ -58,7 +59,7 @@ Examples:
   ipfs-kit cid format --cid-version 1 -b base36 CID
   ipfs-kit cid format -f '%h %d' CID
   ipfs-kit refs CID | ipfs-kit cid format -f %P")))]
-pub struct FormatArgs {
+pub(crate) struct FormatArgs {
     /// CIDs [default: those on standard input, one per line]
     #[arg(value_name = "CID")]
     pub cids: Vec<String>,
@@ -80,7 +81,7 @@ pub struct FormatArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<FormatOutput>("Examples:
   ipfs-kit cid base32 CID"))]
-pub struct Base32Args {
+pub(crate) struct Base32Args {
     /// CIDs [default: those on standard input, one per line]
     #[arg(value_name = "CID")]
     pub cids: Vec<String>,
@@ -90,7 +91,7 @@ pub struct Base32Args {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<InspectOutput>("Examples:
   ipfs-kit cid inspect CID"))]
-pub struct InspectArgs {
+pub(crate) struct InspectArgs {
     /// The CID [default: the one on standard input]
     #[arg(value_name = "CID")]
     pub cid: Option<String>,
@@ -100,7 +101,7 @@ pub struct InspectArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<BasesOutput>("Examples:
   ipfs-kit cid bases --prefix"))]
-pub struct BasesArgs {
+pub(crate) struct BasesArgs {
     /// Show the prefix character of each multibase
     #[arg(long)]
     pub prefix: bool,
@@ -113,7 +114,7 @@ pub struct BasesArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<CodecsOutput>("Examples:
   ipfs-kit cid codecs --supported"))]
-pub struct CodecsArgs {
+pub(crate) struct CodecsArgs {
     /// Show numeric codes
     #[arg(short, long)]
     pub numeric: bool,
@@ -126,7 +127,7 @@ pub struct CodecsArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<HashesOutput>("Examples:
   ipfs-kit cid hashes --numeric"))]
-pub struct HashesArgs {
+pub(crate) struct HashesArgs {
     /// Show numeric codes
     #[arg(short, long)]
     pub numeric: bool,
@@ -195,7 +196,7 @@ struct Code {
     code: u64,
 }
 
-pub fn run(args: CidArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) fn run(args: CidArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         CidCommand::Format(args) => {
             let rewrite = Rewrite::parse(&args.version, &args.codec, &args.base)?;

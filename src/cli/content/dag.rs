@@ -6,25 +6,26 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::{
+    cid,
+    dag::{DagPath, cids::CidText},
+};
+use ipfs_kit_client::{ImportOptions, PutOptions};
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::names::ContentPath;
+use ipfs_kit_server::http::model::dag::{
+    DagStatReply, ImportEvent, ImportRoot, ImportStats, StatSummary,
+};
+
 use super::pin::{path_or_stdin, paths_or_stdin};
-use crate::{
-    base::cid,
-    cli::{
-        Context, Failure, Need, json_help,
-        output::{
-            self,
-            progress::{Progress, ProgressArg, expected},
-        },
-        reach,
-        several::{BigBlocks, FastProvide},
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::{
+        self,
+        progress::{Progress, ProgressArg, expected},
     },
-    dag::{DagPath, cids::CidText, codec::DAG_JOSE},
-    http::{
-        client::{ImportOptions, PutOptions},
-        model::dag::{DagStatReply, ImportEvent, ImportRoot, ImportStats, StatSummary},
-    },
-    names::ContentPath,
-    registry::is_reference,
+    reach,
+    several::{BigBlocks, FastProvide},
 };
 
 /// Reads, stores and measures DAGs; exports and imports them as archives.
@@ -33,14 +34,14 @@ use crate::{
   ipfs-kit dag export CID > photos.car
   ipfs-kit dag import photos.car
   ipfs-kit dag stat CID")]
-pub struct DagArgs {
+pub(crate) struct DagArgs {
     #[command(subcommand)]
     pub command: DagCommand,
 }
 
 /// The subcommands of `dag`.
 #[derive(Subcommand, Debug)]
-pub enum DagCommand {
+pub(crate) enum DagCommand {
     /// Write a DAG to standard output as an archive (CARv1)
     Export(ExportArgs),
     /// Import archives (CARv1 or CARv2) and pin their roots
@@ -60,7 +61,7 @@ pub enum DagCommand {
 #[command(after_help = json_help::<PutOutput>("Examples:
   echo '{\"title\": \"photos\", \"album\": {\"/\": \"CID\"}}' | ipfs-kit dag put
   ipfs-kit dag put --store-codec dag-json --pin value.json"))]
-pub struct PutArgs {
+pub(crate) struct PutArgs {
     /// Files with one value each; - is standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
@@ -87,7 +88,7 @@ pub struct PutArgs {
   ipfs-kit dag get CID
   ipfs-kit dag get CID/album/0/title
   ipfs-kit dag get CID --output-codec dag-cbor > value.cbor")]
-pub struct GetArgs {
+pub(crate) struct GetArgs {
     /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
@@ -100,7 +101,7 @@ pub struct GetArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ResolveOutput>("Examples:
   ipfs-kit dag resolve CID/album/0/title"))]
-pub struct ResolveArgs {
+pub(crate) struct ResolveArgs {
     /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
@@ -112,7 +113,7 @@ pub struct ResolveArgs {
 #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit dag stat CID
   ipfs-kit dag stat CID OTHER     shared blocks are counted once"))]
-pub struct StatArgs {
+pub(crate) struct StatArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -127,7 +128,7 @@ pub struct StatArgs {
   ipfs-kit dag export CID > photos.car
   ipfs-kit dag export CID/2024 > part.car          the DAG at a path
   ipfs-kit dag export --local-only CID > part.car  only the blocks in the repo")]
-pub struct ExportArgs {
+pub(crate) struct ExportArgs {
     /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
@@ -145,7 +146,7 @@ pub struct ExportArgs {
   ipfs-kit dag import photos.car more.car
   ipfs-kit dag export CID | ipfs-kit --api-url OTHER dag import
   ipfs-kit dag import --pin-roots=false part.car"))]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// Archives; - is standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
@@ -227,7 +228,7 @@ struct ImportedRoot {
     error: Option<String>,
 }
 
-pub async fn run(args: DagArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: DagArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         DagCommand::Export(args) => export(args, context).await,
         DagCommand::Import(args) => import(args, context).await,
@@ -235,19 +236,6 @@ pub async fn run(args: DagArgs, context: &Context) -> Result<(), Failure> {
         DagCommand::Get(args) => get(args, context).await,
         DagCommand::Resolve(args) => resolve(args, context).await,
         DagCommand::Stat(args) => stat(args, context).await,
-    }
-}
-
-/// Warns if a pinned or exported root is in DAG-JOSE, whose payload [`crate::dag::links`] omits.
-pub(in crate::cli) fn warn_of_jose_roots<'a>(roots: impl IntoIterator<Item = &'a String>) {
-    for root in roots {
-        let root = root.trim_start_matches("/ipfs/");
-        if cid::parse(root).is_ok_and(|cid| cid.codec() == DAG_JOSE.code()) {
-            output::warn(&format!(
-                "the linked payload of a dag-jose block is not fetched, copied or exported; if \
-                 it has one, also pin or export `{root}/link`"
-            ));
-        }
     }
 }
 
@@ -276,9 +264,6 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     let output = PutOutput {
         cids: context.cids(&cids)?,
     };
-    if pin {
-        warn_of_jose_roots(&output.cids);
-    }
     context.show(&output, || output.cids.join("\n"))
 }
 
@@ -379,8 +364,6 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Read).await?;
     let mut reply = node.client().dag_export(&path, args.local_only).await?;
 
-    warn_of_jose_roots([&path]);
-
     let progress = Progress::new(context, args.progress, "exported", 1);
     let paths = [path];
     let exporting = output::copy(&mut reply, |done| progress.bytes(done));
@@ -440,7 +423,6 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         blocks: totals.block_count,
         bytes: totals.block_bytes_count,
     };
-    warn_of_jose_roots(output.roots.iter().map(|root| &root.cid));
     if !args.silent {
         context.show(&output, || output.text(args.stats))?;
     }

@@ -12,25 +12,21 @@ use futures::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::units::plural;
+use ipfs_kit_client::{Archive, Client, ClientError};
+use ipfs_kit_ipfs::names::ContentPath;
+
 use super::pin::paths_or_stdin;
-use crate::{
-    base::units::plural,
-    cli::{
-        Context, Failure, Need, json_help,
-        node::daemon::Stop,
-        output::{
-            self, bytes,
-            part_file::{PartFile, SHARED},
-            progress::{Progress, ProgressArg, expected},
-        },
-        reach,
-        several::{Errors, MAX_CONCURRENT, Parallel},
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    node::daemon::Stop,
+    output::{
+        self, bytes,
+        part_file::{PartFile, SHARED},
+        progress::{Progress, ProgressArg, expected},
     },
-    http::{
-        Client,
-        client::{Archive, ClientError},
-    },
-    names::ContentPath,
+    reach,
+    several::{Errors, MAX_CONCURRENT, Parallel},
 };
 
 const DEFAULT_GZIP_LEVEL: u32 = 6;
@@ -49,7 +45,7 @@ Examples:
   ipfs-kit get -a CID -o photos.tar          as one tar archive
   ipfs-kit get -a -C CID                     compressed, into ./CID.tar.gz
   ipfs-kit get -C -l 9 CID/notes.txt         a single file, into ./notes.txt.gz"))]
-pub struct GetArgs {
+pub(crate) struct GetArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -104,7 +100,7 @@ struct Written {
     files: Option<u64>,
 }
 
-pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let items = items(&args)?;
     let node = reach::node(context, Need::Read).await?;
     let client = node.client();
@@ -275,6 +271,6 @@ async fn get(
         size += piece.len() as u64;
         progress(size);
     }
-    part.rename().map_err(failed)?;
+    part.commit(true).map_err(failed)?;
     Ok(written(size, None))
 }

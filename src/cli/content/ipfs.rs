@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::Path};
 
 use clap::Args;
 
-use crate::names::ContentPath;
+use ipfs_kit_ipfs::names::ContentPath;
 
 /// Runs add, get or pin with comma-separated arguments: `ipfs add A,B` is `add A B`.
 #[derive(Args, Debug)]
@@ -18,7 +18,7 @@ Examples:
   ipfs-kit ipfs get CID,CID2 --parallel --output-dir downloads
   ipfs-kit ipfs pin CID,CID2 --parallel --pin-action add"
 )]
-pub struct IpfsArgs {
+pub(crate) struct IpfsArgs {
     /// The command and its arguments
     #[arg(
         required = true,
@@ -31,7 +31,7 @@ pub struct IpfsArgs {
 
 /// Rewrites the command line `all`, which ends in `rest` after the word `ipfs`, without that word
 /// and the commas.
-pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> {
+pub(crate) fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> {
     all.truncate(all.len().saturating_sub(rest.len()));
     // There may be options between that word and the command.
     all.pop_if(|last| last == "--");

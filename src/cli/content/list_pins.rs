@@ -4,25 +4,25 @@ use clap::{Args, ValueEnum};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::PinQuery;
+use ipfs_kit_server::http::model::PinLine;
+
 use super::pin::check_paths;
-use crate::{
-    cli::{Context, Failure, Item, Listing, Need, json_help, reach},
-    http::{client::PinQuery, model::PinLine},
-};
+use crate::cli::{Context, Failure, Item, Listing, Need, json_help, reach};
 
 /// Lists pins.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<Pin>>("Examples:
   ipfs-kit list-pins
   ipfs-kit list-pins --type all      indirect pins too"))]
-pub struct ListPinsArgs {
+pub(crate) struct ListPinsArgs {
     /// Type of the pins
     #[arg(long = "type", value_enum, default_value_t = PinFilter::Roots)]
     pub which: PinFilter,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Pin {
+pub(crate) struct Pin {
     /// CID that is pinned
     cid: String,
     /// `recursive`, `direct`, `indirect`, or `indirect through CID` for a CID given as an argument
@@ -38,7 +38,7 @@ impl Item for Pin {
 
 /// Arguments of `pin ls`.
 #[derive(Args, Debug)]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     /// List only the pins of these CIDs; the exit code is 1 if one is not pinned
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -58,7 +58,7 @@ pub struct LsArgs {
 
 /// The values of `--type`.
 #[derive(ValueEnum, Debug, Clone, Copy)]
-pub enum PinFilter {
+pub(crate) enum PinFilter {
     /// Recursive and direct pins
     Roots,
     /// Pins of whole DAGs
@@ -71,7 +71,7 @@ pub enum PinFilter {
     All,
 }
 
-pub async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
     list(
         LsArgs {
             paths: Vec::new(),
@@ -85,7 +85,7 @@ pub async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
     .await
 }
 
-pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
     check_paths(&args.paths)?;
     let node = reach::node(context, Need::Read).await?;
 

@@ -7,18 +7,15 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{files::mode_letters, pin::paths_or_stdin};
-use crate::{
-    base::Tasks,
-    cli::{Context, Failure, Item, Listing, Need, json_help, reach, several::Errors},
-    http::{
-        client::{ClientError, Listing as Entries},
-        model::{
-            LsLink,
-            files::{MODE_DIR, MODE_SYMLINK},
-        },
-    },
+use ipfs_kit_base::Tasks;
+use ipfs_kit_client::{ClientError, Listing as Entries};
+use ipfs_kit_server::http::model::{
+    LsLink,
+    files::{MODE_DIR, MODE_SYMLINK},
 };
+
+use super::{files::mode_letters, pin::paths_or_stdin};
+use crate::cli::{Context, Failure, Item, Listing, Need, json_help, reach, several::Errors};
 
 /// Number of folders requested concurrently: each may take round trips to a peer.
 const CONCURRENT_LISTINGS: usize = 16;
@@ -35,7 +32,7 @@ Examples:
   ipfs-kit ls -l CID               with modes and times, where they were recorded
   ipfs-kit ls --quiet CID          only CIDs
   ipfs-kit ls --resolve-type=false --size=false CID     faster: does not read the entries"))]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -108,7 +105,7 @@ impl Item for Entry {
     const LIST: &'static str = "entries";
 }
 
-pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths.clone())?;
     let node = reach::node(context, Need::Read).await?;
     let client = node.client();

@@ -1,38 +1,40 @@
 //! The commands that add, read and keep content.
 
-pub mod add;
-pub mod block;
-pub mod cat;
-pub mod cid;
-pub mod dag;
-pub mod files;
-pub mod get;
+pub(super) mod add;
+pub(super) mod block;
+pub(super) mod cat;
+pub(super) mod cid;
+pub(super) mod dag;
+pub(super) mod files;
+mod folder_status;
+pub(super) mod get;
 mod import;
-pub mod ipfs;
-pub mod list_pins;
-pub mod ls;
-pub mod meta;
-pub mod mount;
-pub mod pin;
+pub(super) mod ipfs;
+pub(super) mod list_pins;
+pub(super) mod ls;
+pub(super) mod meta;
+pub(super) mod mount;
+pub(super) mod pin;
 mod pin_remote;
-pub mod pull;
+pub(super) mod pull;
 mod push;
-pub mod refs;
-pub mod registry;
-pub mod resolve;
+pub(super) mod refs;
+pub(super) mod registry;
+pub(super) mod resolve;
 mod restore;
-pub mod share;
-pub mod stat;
-pub mod unpin;
-pub mod why;
+pub(super) mod share;
+pub(super) mod stat;
+pub(super) mod unpin;
+pub(super) mod why;
 
 use clap::Subcommand;
 
+use ipfs_kit_datasets::Collection;
+
 use super::output::{Context, Failure};
-use crate::registry::Collection;
 
 #[derive(Subcommand, Debug)]
-pub enum Command {
+pub(super) enum Command {
     /// Add files and folders and print their CIDs
     Add(Box<add::AddArgs>),
     /// Write the bytes of files to standard output
@@ -80,7 +82,7 @@ pub enum Command {
     Ipfs(ipfs::IpfsArgs),
 }
 
-pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<(), Failure> {
     match command {
         Command::Add(args) => add::run(*args, context).await,
         Command::Cat(args) => cat::run(args, context).await,

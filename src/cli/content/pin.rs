@@ -6,17 +6,16 @@ use clap::{ArgAction, Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::text_file;
+use ipfs_kit_server::http::model::PinVerifyLine;
+
 use super::resolve::check_path;
-use super::{dag::warn_of_jose_roots, list_pins, pin_remote, unpin};
-use crate::{
-    base::text_file,
-    cli::{
-        Context, Failure, Item, Listing, Need, json_help,
-        output::progress::{Progress, ProgressArg, expected},
-        reach,
-        several::Parallel,
-    },
-    http::model::PinVerifyLine,
+use super::{list_pins, pin_remote, unpin};
+use crate::cli::{
+    Context, Failure, Item, Listing, Need, json_help,
+    output::progress::{Progress, ProgressArg, expected},
+    reach,
+    several::Parallel,
 };
 
 /// Adds, lists, updates and checks pins, which protect content from garbage collection. `pin CID`
@@ -28,7 +27,7 @@ use crate::{
   ipfs-kit pin add CID --name holidays
   ipfs-kit pin ls --type recursive --long
   ipfs-kit pin rm CID"))]
-pub struct PinArgs {
+pub(crate) struct PinArgs {
     #[command(subcommand)]
     pub command: Option<PinCommand>,
     #[command(flatten)]
@@ -37,7 +36,7 @@ pub struct PinArgs {
 
 /// The subcommands of `pin`.
 #[derive(Subcommand, Debug)]
-pub enum PinCommand {
+pub(crate) enum PinCommand {
     /// Pin CIDs with all blocks below them; fetches missing blocks
     #[command(after_help = json_help::<PinOutput>(
         "Run an interrupted `pin add` again to resume it.
@@ -111,7 +110,7 @@ Examples:
 
 /// Arguments of `pin add`.
 #[derive(Args, Debug)]
-pub struct AddPinArgs {
+pub(crate) struct AddPinArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -184,7 +183,7 @@ impl Item for VerifiedPin {
     const LIST: &'static str = "pins";
 }
 
-pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         None if args.add.paths.is_empty() => Err(Failure::new(
             "no CID given; run `ipfs-kit pin add CID`, or see `ipfs-kit pin --help` for subcommands",
@@ -231,10 +230,6 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     let pins = pins?;
     node.close().await;
 
-    if recursive {
-        warn_of_jose_roots(&pins);
-    }
-
     let kind = if recursive { "recursive" } else { "direct" };
     let pins: Vec<_> = pins.into_iter().map(|cid| Pinned { cid, kind }).collect();
     let output = PinOutput {
@@ -255,7 +250,7 @@ impl PinOutput {
 }
 
 /// Checks that every argument is a valid content path.
-pub fn check_paths(paths: &[String]) -> Result<(), Failure> {
+pub(crate) fn check_paths(paths: &[String]) -> Result<(), Failure> {
     for path in paths {
         check_path(path)?;
     }
@@ -263,7 +258,7 @@ pub fn check_paths(paths: &[String]) -> Result<(), Failure> {
 }
 
 /// The path arguments or, without any, the lines of standard input. Each must be a content path.
-pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
+pub(crate) fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
     const MAX_INPUT_BYTES: u64 = 1 << 30;
 
     if paths.is_empty() && !std::io::stdin().is_terminal() {
@@ -286,7 +281,7 @@ pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
 }
 
 /// The one path given, else the one on standard input.
-pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
+pub(crate) fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
     let mut paths = paths_or_stdin(path.into_iter().collect())?;
     match paths.len() {
         1 => Ok(paths.remove(0)),
@@ -304,7 +299,6 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
     // The reply arrives only when everything is fetched.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let pins = client.pin_update(from, to, unpin).await?;
-    warn_of_jose_roots(pins.last());
     node.close().await;
 
     let from = pins.first().map_or(from, String::as_str);

@@ -6,23 +6,20 @@ use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{
-        Context, Failure, Item, Listing, Need, json_help, output::printable::printable, reach,
-        tasks::task::with_waiting_line,
-    },
-    http::{
-        Client,
-        rpc::pin_remote::{RemotePin, RemoteService, RemoteServices},
-    },
-    pinning::wire::STATUSES,
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_node::pinning::wire::STATUSES;
+use ipfs_kit_server::http::rpc::pin_remote::{RemotePin, RemoteService};
+
+use crate::cli::{
+    Context, Failure, Item, Listing, Need, json_help, output::printable::printable, reach,
+    tasks::task::with_waiting_line,
 };
 
 const MAX_KEY_FILE_BYTES: u64 = 64 * 1024;
 
 /// The subcommands of `pin remote`.
 #[derive(Subcommand, Debug)]
-pub enum RemoteCommand {
+pub(crate) enum RemoteCommand {
     /// Pin content at a service, and wait until it is pinned
     #[command(after_help = json_help::<Pin>("The service fetches the content, so a daemon that \
 has it must be running.
@@ -67,7 +64,7 @@ Examples:
 }
 
 #[derive(Args, Debug)]
-pub struct Selection {
+pub(crate) struct Selection {
     /// Name of the service
     #[arg(long)]
     service: String,
@@ -97,7 +94,7 @@ impl Selection {
 }
 
 #[derive(Subcommand, Debug)]
-pub enum ServiceCommand {
+pub(crate) enum ServiceCommand {
     /// Store the endpoint and the key of a service
     #[command(after_help = json_help::<ServiceName>("Examples:
   echo secret | ipfs-kit pin remote service add backup https://pins.example/pinning"))]
@@ -200,12 +197,15 @@ impl Item for Service {
     const LIST: &'static str = "services";
 }
 
-pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failure> {
     let need = match command {
         RemoteCommand::Service(ServiceCommand::Add { .. }) => Need::Write,
         RemoteCommand::Service(ServiceCommand::Ls { .. }) => Need::Read,
         _ => Need::Repo,
     };
+    if let RemoteCommand::Service(ServiceCommand::Add { key: Some(key), .. }) = &command {
+        crate::cli::hide_secret(key);
+    }
     let node = reach::node(context, need).await?;
     // No timeout by default: a service may take hours to pin, and the node limits each of its own
     // calls.
@@ -242,11 +242,11 @@ async fn add(
     let reply = with_waiting_line(
         context,
         "the service",
-        client.call_kubo("/api/v0/pin/remote/add", query),
+        client.call(routes::PIN_REMOTE_ADD, query),
     )
     .await?;
 
-    let pin = Pin::of(reply.json().await?);
+    let pin = Pin::of(reply);
     let [cid, status, name] = pin.cells();
     context.show(&pin, || {
         format!("CID:    {cid}\nName:   {name}\nStatus: {status}")
@@ -255,9 +255,8 @@ async fn add(
 
 async fn list(client: &Client, context: &Context, selection: &Selection) -> Result<(), Failure> {
     let mut pins = client
-        .call_kubo("/api/v0/pin/remote/ls", &selection.query())
-        .await?
-        .lines();
+        .call(routes::PIN_REMOTE_LS, &selection.query())
+        .await?;
 
     let mut listing = Listing::new(context);
     while let Some(pin) = pins.next().await?.map(Pin::of) {
@@ -276,10 +275,7 @@ async fn remove(
 ) -> Result<(), Failure> {
     let mut query = selection.query();
     let mut removed = Vec::new();
-    let mut pins = client
-        .call_kubo("/api/v0/pin/remote/ls", &query)
-        .await?
-        .lines();
+    let mut pins = client.call(routes::PIN_REMOTE_LS, &query).await?;
     while let Some(pin) = pins.next().await? {
         removed.push(Pin::of(pin));
     }
@@ -292,7 +288,7 @@ async fn remove(
         if force {
             query.push(("force", "true"));
         }
-        client.call_kubo("/api/v0/pin/remote/rm", &query).await?;
+        client.call(routes::PIN_REMOTE_RM, &query).await?;
     }
 
     let mut listing = Listing::new(context);
@@ -319,25 +315,23 @@ async fn service(
                 ("arg", &endpoint),
                 ("arg", key.trim()),
             ];
-            client
-                .call_kubo("/api/v0/pin/remote/service/add", &query)
-                .await?;
+            client.call(routes::PIN_REMOTE_SERVICE_ADD, &query).await?;
             ("added", service)
         }
         ServiceCommand::Rm { service } => {
             client
-                .call_kubo("/api/v0/pin/remote/service/rm", &[("arg", &service)])
+                .call(routes::PIN_REMOTE_SERVICE_RM, &[("arg", &service)])
                 .await?;
             ("removed", service)
         }
         ServiceCommand::Ls { stat } => {
             let reply = client
-                .call_kubo(
-                    "/api/v0/pin/remote/service/ls",
+                .call(
+                    routes::PIN_REMOTE_SERVICE_LS,
                     &[("stat", &stat.to_string())],
                 )
                 .await?;
-            let services = reply.json::<RemoteServices>().await?.remote_services;
+            let services = reply.remote_services;
 
             let mut listing = Listing::new(context);
             for service in services.into_iter().map(Service::of) {

@@ -8,35 +8,32 @@ use std::{
 
 use clap::Args;
 
+use ipfs_kit_base::dag::Chunking;
+use ipfs_kit_client::{
+    Client,
+    pull::{compare::chunks, record::Record},
+    push::{Pending, PushFiles},
+    routes,
+    survey::{Survey, ignored_note},
+};
+use ipfs_kit_datasets::{Collection, Draft, Version, check_alias, check_name};
+use ipfs_kit_ipfs::content::local::ListedFile;
+use ipfs_kit_jobs::name_some;
+use ipfs_kit_member::catalog::Owner;
+
 use super::{
     import::{self, SourceArgs},
-    pull::{compare::chunks, record::Record},
     registry::warn,
     resolve::check_path,
 };
-use crate::{
-    cli::{
-        Context, Failure, json_help,
-        node::daemon::Stop,
-        output::{
-            printable::printable,
-            progress::{Progress, ProgressArg},
-        },
-        reach,
+use crate::cli::{
+    Context, Failure, json_help,
+    node::daemon::Stop,
+    output::{
+        printable::printable,
+        progress::{Progress, ProgressArg},
     },
-    cluster::catalog::Owner,
-    content::local::ListedFile,
-    dag::Chunking,
-    http::{
-        Client,
-        client::{
-            push::{Pending, PushFiles},
-            survey::Survey,
-        },
-        rest::pin_catalog::ClusterPinPage,
-    },
-    jobs::name_some,
-    registry::{Collection, Draft, Version, check_alias, check_name},
+    reach,
 };
 
 /// How often the copies of a waiting push are counted.
@@ -51,7 +48,7 @@ neither read nor stored again. A folder that lacks the changes of a later versio
 Examples:
   ipfs-kit dataset push pets photos -m 'with the summer pictures'
   ipfs-kit model push classifier project --from dataset:pets --metric accuracy=0.93"))]
-pub struct PushArgs {
+pub(super) struct PushArgs {
     /// A name such as iris or acme/resnet-50
     #[arg(value_parser = check_name)]
     name: String,
@@ -81,7 +78,7 @@ pub struct PushArgs {
     /// Keep this many copies in the cluster, 1 to 16, also of this name's later versions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16))]
     copies: Option<u8>,
-    /// Push even if that undoes versions which the folder has not pulled
+    /// Push even if that undoes versions or drops files which the folder has not pulled
     #[arg(long)]
     force: bool,
     /// Read all files, even those that seem unchanged since the last push
@@ -98,18 +95,18 @@ pub struct PushArgs {
 
 /// Which files a push takes.
 #[derive(Args, Debug)]
-pub struct FileChoice {
+pub(super) struct FileChoice {
     /// Include files whose names begin with a dot; Zarr metadata is always included
     #[arg(short = 'H', long)]
     pub hidden: bool,
-    /// Leave out what this rule names, as in .gitignore; may be repeated. The folder's .ipfsignore
-    /// applies too
+    /// Leave out what this rule names, as in .gitignore; may be repeated. Every .ipfsignore in
+    /// the folder applies too
     #[arg(long, value_name = "RULE")]
     pub ignore: Vec<String>,
 }
 
 impl FileChoice {
-    pub async fn survey(&self, root: &Path) -> Result<Survey, Failure> {
+    pub(super) async fn survey(&self, root: &Path) -> Result<Survey, Failure> {
         Survey::for_push(root, self.hidden, &self.ignore)
             .await
             .map_err(|error| Failure::new(printable(&error.to_string())))
@@ -137,7 +134,7 @@ fn chunker(text: &str) -> Result<String, String> {
     Ok(chunking.to_string())
 }
 
-pub async fn run(
+pub(super) async fn run(
     kind: Collection,
     args: PushArgs,
     client: &Client,
@@ -182,7 +179,7 @@ pub async fn run(
     let files = pending.take_files();
     let is_unchecked = pending.is_unchecked;
     let based_on = pending.based_on.clone();
-    let executables = pending.executables.clone();
+    let modes = pending.modes.clone();
 
     let mut stop = Stop::listen()?;
     let version = tokio::select! {
@@ -201,7 +198,7 @@ pub async fn run(
     if is_unchecked && version.version > 1 {
         context.note(&format!(
             "note: no pull or push of {} is recorded for this folder, so it was not checked for \
-             the changes of others. `ipfs-kit {kind} diff` compares versions",
+             changes that others have made to its files. `ipfs-kit {kind} diff` compares versions",
             args.name
         ));
     }
@@ -212,8 +209,8 @@ pub async fn run(
         }
 
         // Without this record, the next update or status lists the version and reads the files.
-        if let Err(error) = Record::save_pushed(&args.path, &version, files, &executables) {
-            info!(error = error.text(), "failed to record the pushed files");
+        if let Err(error) = Record::save_pushed(&args.path, &version, files, &modes) {
+            info!(%error, "failed to record the pushed files");
         }
     }
     Ok(version)
@@ -235,11 +232,8 @@ async fn upload(
     };
 
     if let Some(survey) = &survey {
-        if !survey.ignored.is_empty() {
-            context.note(&format!(
-                "left out by ignore rules: {}",
-                name_some(&survey.ignored)
-            ));
+        if let Some(note) = ignored_note(&survey.ignored) {
+            context.note(&note);
         }
         progress.expect(survey.scan.bytes());
     }
@@ -263,7 +257,7 @@ async fn show_copies<T>(client: &Client, kind: Collection, name: &str, progress:
 
     while progress.shown() {
         tokio::time::sleep(COPIES_INTERVAL).await;
-        let page = client.get_json::<ClusterPinPage>("/api/v1/cluster/pins", &query);
+        let page = client.call(routes::CLUSTER_PINS, &query);
         let pins = page.await.ok().and_then(|page| page.pins);
         let newest = pins
             .into_iter()

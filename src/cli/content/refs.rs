@@ -4,11 +4,11 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::RefsOptions;
+use ipfs_kit_server::http::model::dag::RefLine;
+
 use super::pin::paths_or_stdin;
-use crate::{
-    cli::{Context, Failure, Need, args::Format, json_help, output, reach},
-    http::{client::RefsOptions, model::dag::RefLine},
-};
+use crate::cli::{Context, Failure, Need, args::Format, json_help, output, reach};
 
 /// Lists the links of blocks, in depth-first order; fetches missing blocks. `refs local` lists all
 /// blocks in the repo.
@@ -22,7 +22,7 @@ Examples:
   ipfs-kit refs -r --edges CID
   ipfs-kit refs --template '<linkname> <dst>' CID
   ipfs-kit refs local | wc -l"))]
-pub struct RefsArgs {
+pub(crate) struct RefsArgs {
     /// CIDs, or paths below them; or the word local [default: read from standard input, one per
     /// line]
     #[arg(value_name = "CID[/PATH]")]
@@ -52,7 +52,7 @@ struct RefsOutput {
     errors: Vec<String>,
 }
 
-pub async fn run(args: RefsArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: RefsArgs, context: &Context) -> Result<(), Failure> {
     let local = args.paths == ["local"];
     let paths = if local {
         Vec::new()

@@ -4,26 +4,21 @@ use std::fmt::Display;
 
 use clap::{Args, Subcommand};
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_datasets::{Collection, Diff, List, Log, ValueChange, Version, check_alias};
+use ipfs_kit_server::http::rest::registry::{RegistryRemoval, RegistryRemoved, RegistryTag};
+
 use super::{
-    pull::{
-        self, PullArgs,
-        status::{self, StatusArgs},
-    },
+    folder_status::{self, StatusArgs},
+    pull::{self, PullArgs},
     push::{self, PushArgs},
     restore::{self, RestoreArgs},
 };
-use crate::{
-    base::time,
-    cli::{
-        Context, Failure, Need, json_help,
-        output::{bytes, printable::printable},
-        reach,
-    },
-    http::{
-        Client,
-        rest::registry::{RegistryRemoval, RegistryRemoved, RegistryTag},
-    },
-    registry::{Collection, Diff, List, Log, ValueChange, Version, check_alias},
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::{bytes, printable::printable},
+    reach,
 };
 
 #[derive(Args, Debug)]
@@ -34,7 +29,7 @@ Examples:
   ipfs-kit dataset push pets photos
   ipfs-kit model pull classifier@production"
 )]
-pub struct RegistryArgs {
+pub(crate) struct RegistryArgs {
     #[command(subcommand)]
     command: Command,
 }
@@ -71,7 +66,7 @@ enum Command {
         /// The alias, such as production
         #[arg(value_parser = check_alias)]
         alias: String,
-        /// Remove the alias from the version that has it
+        /// Remove the alias; with NAME@VERSION, only if that version has it
         #[arg(long)]
         remove: bool,
     },
@@ -107,7 +102,11 @@ Examples:
     Restore(RestoreArgs),
 }
 
-pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(
+    kind: Collection,
+    args: RegistryArgs,
+    context: &Context,
+) -> Result<(), Failure> {
     let need = match args.command {
         Command::Push(_) => Need::Write,
         Command::Tag { .. } | Command::Rm { .. } | Command::Restore(_) => Need::Repo,
@@ -135,10 +134,10 @@ async fn call(
             context.show(&version, || line(&version))
         }
         Command::Pull(args) => Box::pin(pull::run(kind, args, client, context)).await,
-        Command::Status(args) => Box::pin(status::run(kind, args, client, context)).await,
+        Command::Status(args) => Box::pin(folder_status::run(kind, args, client, context)).await,
         Command::Ls => {
             let list: List = client
-                .get_json("/api/v1/registry", &[("kind", kind.name())])
+                .call(routes::REGISTRY, &[("kind", kind.name())])
                 .await?;
             warn(context, &list.warnings);
             context.show(&list, || {
@@ -151,7 +150,7 @@ async fn call(
         }
         Command::Log { name } => {
             let query = [("kind", kind.name()), ("arg", name.as_str())];
-            let log: Log = client.get_json("/api/v1/registry/log", &query).await?;
+            let log: Log = client.call(routes::REGISTRY_LOG, &query).await?;
             warn(context, &log.warnings);
             context.show(&log, || log_text(&log))
         }
@@ -165,8 +164,9 @@ async fn call(
                 reference,
                 alias,
                 remove,
+                expected: None,
             };
-            let version: Version = client.post_json("/api/v1/registry/tag", &request).await?;
+            let version: Version = client.post(routes::REGISTRY_TAG, &request).await?;
             warn(context, &version.warnings);
             context.show(&version, || line(&version))
         }
@@ -177,7 +177,7 @@ async fn call(
                 ("to", to.as_str()),
             ];
             let client = client.clone().with_timeout(context.timeout_or(None));
-            let diff: Diff = client.get_json("/api/v1/registry/diff", &query).await?;
+            let diff: Diff = client.call(routes::REGISTRY_DIFF, &query).await?;
             warn(context, &diff.warnings);
             context.show(&diff, || diff_text(&diff))
         }
@@ -192,7 +192,12 @@ async fn call(
                 all,
                 force,
             };
-            let reply: RegistryRemoved = client.post_json("/api/v1/registry/rm", &request).await?;
+            // A name may have tens of thousands of versions.
+            let client = match all {
+                true => client.clone().with_timeout(context.timeout_or(None)),
+                false => client.clone(),
+            };
+            let reply: RegistryRemoved = client.post(routes::REGISTRY_RM, &request).await?;
 
             let lines = Vec::from_iter(
                 reply
@@ -306,7 +311,11 @@ fn diff_text(diff: &Diff) -> String {
             from: file.from_size.map(bytes),
             to: file.to_size.map(bytes),
         };
-        lines.push(change_line("file", &sizes));
+        let mut line = change_line("file", &sizes);
+        if let (Some(from), Some(to)) = (&file.from_mode, &file.to_mode) {
+            line += &format!(", mode {from} -> {to}");
+        }
+        lines.push(line);
     }
     for change in &diff.metrics {
         lines.push(change_line("metric", change));

@@ -4,20 +4,19 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::names::ContentPath;
+
 use super::pin::path_or_stdin;
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach, tasks::task::with_waiting_line},
-    http::{Client, client::ClientError},
-    names::ContentPath,
-    registry::is_reference,
-};
+use crate::cli::{Context, Failure, Need, json_help, reach, tasks::task::with_waiting_line};
 
 /// Resolves a path to a CID.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ResolveOutput>("Examples:
   ipfs-kit resolve CID/photos/a.jpg
   ipfs-kit resolve --cid-base base36 /ipfs/CID/photos"))]
-pub struct ResolveArgs {
+pub(crate) struct ResolveArgs {
     /// A CID or /ipns/NAME, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
@@ -33,7 +32,7 @@ struct ResolveOutput {
 }
 
 /// Checks the form of a content path. Only the node can check one that begins with a version.
-pub fn check_path(text: &str) -> Result<(), Failure> {
+pub(crate) fn check_path(text: &str) -> Result<(), Failure> {
     if !is_reference(text) {
         ContentPath::parse(text)?;
     }
@@ -41,7 +40,7 @@ pub fn check_path(text: &str) -> Result<(), Failure> {
 }
 
 /// The CID of an argument `CID[/PATH]`, for routes that take no paths.
-pub async fn cid_of(
+pub(crate) async fn cid_of(
     client: &Client,
     context: &Context,
     argument: String,
@@ -61,7 +60,7 @@ pub async fn cid_of(
     Ok(resolved.trim_start_matches("/ipfs/").to_owned())
 }
 
-pub async fn run(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
     let node = reach::node(context, Need::Read).await?;
     let output = ResolveOutput {

@@ -4,16 +4,16 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_datasets::{Collection, RemovedList, RemovedVersion, Version};
+use ipfs_kit_server::http::rest::registry::RegistryRestore;
+
 use super::registry::warn;
-use crate::{
-    base::time,
-    cli::{
-        Context, Failure, json_help,
-        output::{bytes, printable::printable},
-        tasks::task::with_waiting_line,
-    },
-    http::{Client, rest::registry::RegistryRestore},
-    registry::{Collection, RemovedList, RemovedVersion, RestoredVersions, Version},
+use crate::cli::{
+    Context, Failure, json_help,
+    output::{bytes, printable::printable},
+    tasks::task::with_waiting_line,
 };
 
 #[derive(Args, Debug)]
@@ -25,7 +25,7 @@ Examples:
   ipfs-kit dataset restore --list
   ipfs-kit dataset restore pets@1
   ipfs-kit model restore classifier      all that its last `rm` has removed"))]
-pub struct RestoreArgs {
+pub(super) struct RestoreArgs {
     /// The version, or the name alone for the versions that were removed last
     #[arg(value_name = "NAME[@VERSION]", required_unless_present = "list")]
     reference: Option<String>,
@@ -43,7 +43,7 @@ struct RestoreOutput {
 }
 
 /// The argument that brings back what one removal has removed.
-pub fn reference_of(removed: &[Version]) -> String {
+pub(super) fn reference_of(removed: &[Version]) -> String {
     match removed {
         [one] => format!("{}@{}", one.name, one.version),
         [first, ..] => first.name.clone(),
@@ -51,7 +51,7 @@ pub fn reference_of(removed: &[Version]) -> String {
     }
 }
 
-pub async fn run(
+pub(super) async fn run(
     kind: Collection,
     args: RestoreArgs,
     client: &Client,
@@ -64,7 +64,7 @@ pub async fn run(
     // Copies can take long, so only an explicit `--timeout` limits the wait.
     let client = client.clone().with_timeout(context.timeout_or(None));
     let request = RegistryRestore { kind, reference };
-    let restoring = client.post_json::<RestoredVersions>("/api/v1/registry/restore", &request);
+    let restoring = client.post(routes::REGISTRY_RESTORE, &request);
     let reply = with_waiting_line(context, "the files", restoring).await?;
 
     let mut lines = Vec::new();
@@ -87,7 +87,7 @@ pub async fn run(
 
 async fn list(kind: Collection, client: &Client, context: &Context) -> Result<(), Failure> {
     let query = [("kind", kind.name())];
-    let list: RemovedList = client.get_json("/api/v1/registry/removed", &query).await?;
+    let list: RemovedList = client.call(routes::REGISTRY_REMOVED, &query).await?;
     warn(context, &list.warnings);
 
     let output = RestoreOutput {

@@ -4,21 +4,22 @@ use std::num::NonZeroU64;
 
 use clap::Args;
 
-use crate::{
-    base::{time, units::read_duration},
-    cli::{Context, Failure, Need, json_help, reach},
-    http::rest::share::{ShareRequest, SharedLink},
-};
+use ipfs_kit_base::{time, units::read_duration};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rest::share::{ShareRequest, SharedLink};
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<SharedLink>(
     "In a private cluster the link is signed and expires. It opens the file or the whole folder \
-for anyone who has it, at the gateway of any member. It does not pin the content.
+for anyone who has it, at the gateway of any member. It does not pin the content. Any other \
+node announces the content to its peers.
 
 Examples:
   ipfs-kit share CID
   ipfs-kit share CID --format json | jq -r .path"))]
-pub struct ShareArgs {
+pub(crate) struct ShareArgs {
     /// A CID, or a path below one
     #[arg(value_name = "CID[/PATH]")]
     path: String,
@@ -32,13 +33,13 @@ fn seconds(text: &str) -> Result<NonZeroU64, &'static str> {
     seconds.ok_or("expected a duration of at least a second, such as 30m or 7d")
 }
 
-pub async fn run(args: ShareArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: ShareArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let request = ShareRequest {
         path: args.path,
         ttl_seconds: args.ttl,
     };
-    let link: SharedLink = node.client().post_json("/api/v1/share", &request).await?;
+    let link: SharedLink = node.client().post(routes::SHARE, &request).await?;
     context.show(&link, || {
         link.url.clone().unwrap_or_else(|| link.path.clone())
     })?;

@@ -5,13 +5,12 @@ use futures::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_server::http::model::NodeStatReply;
+
 use super::pin::paths_or_stdin;
-use crate::{
-    cli::{
-        Context, Failure, Need, json_help, reach,
-        several::{Errors, MAX_CONCURRENT},
-    },
-    http::model::NodeStatReply,
+use crate::cli::{
+    Context, Failure, Need, json_help, reach,
+    several::{Errors, MAX_CONCURRENT},
 };
 
 /// Shows the type, sizes and number of links of CIDs. Only one block of each is read.
@@ -20,7 +19,7 @@ use crate::{
   ipfs-kit stat CID
   ipfs-kit stat CID CID2/notes.txt
   ipfs-kit pin ls -q -t roots | ipfs-kit stat      CIDs from standard input"))]
-pub struct StatArgs {
+pub(crate) struct StatArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -35,7 +34,7 @@ struct StatOutput {
     stats: Vec<NodeStatReply>,
 }
 
-pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let node = reach::node(context, Need::Read).await?;
     let client = node.client();

@@ -13,14 +13,14 @@ use crate::cli::{Context, Failure, Need, json_help, output::lines, reach};
 #[command(after_help = json_help::<UnpinOutput>("Examples:
   ipfs-kit unpin CID
   ipfs-kit unpin CID CID2"))]
-pub struct UnpinArgs {
+pub(crate) struct UnpinArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct UnpinOutput {
+pub(crate) struct UnpinOutput {
     /// CID of the last pin that was removed
     cid: String,
     /// CID of each pin that was removed
@@ -29,7 +29,7 @@ pub struct UnpinOutput {
 
 /// Arguments of `pin rm`.
 #[derive(Args, Debug)]
-pub struct RmArgs {
+pub(crate) struct RmArgs {
     /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
@@ -40,7 +40,7 @@ pub struct RmArgs {
     pub recursive: bool,
 }
 
-pub async fn run(args: UnpinArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: UnpinArgs, context: &Context) -> Result<(), Failure> {
     remove(
         RmArgs {
             paths: args.paths,
@@ -51,7 +51,7 @@ pub async fn run(args: UnpinArgs, context: &Context) -> Result<(), Failure> {
     .await
 }
 
-pub async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let node = reach::node(context, Need::Repo).await?;
     let removed = node.client().unpin(&paths, args.recursive).await?;

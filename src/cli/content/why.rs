@@ -2,15 +2,14 @@
 
 use clap::Args;
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rest::why::{ClusterHold, HeldRoot, OwnerReply, WhyReply};
+use ipfs_kit_store::pins::OwnerKind;
+
 use super::resolve::cid_of;
-use crate::{
-    base::time,
-    cli::{
-        Context, Failure, Need, cluster::names::Names, json_help, output::printable::printable,
-        reach,
-    },
-    http::rest::why::{ClusterHold, HeldRoot, OwnerReply, WhyReply},
-    store::pins::OwnerKind,
+use crate::cli::{
+    Context, Failure, Need, cluster::names::Names, json_help, output::printable::printable, reach,
 };
 
 /// Lists the holds that retain a CID on this node and in its cluster: their owners and expiry, and
@@ -21,20 +20,18 @@ found too. If the lists may be incomplete, the reason is printed and the exit co
 
 Examples:
   ipfs-kit why CID"))]
-pub struct WhyArgs {
+pub(crate) struct WhyArgs {
     /// A CID, or a path below one
     #[arg(value_name = "CID[/PATH]")]
     path: String,
 }
 
-pub async fn run(args: WhyArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: WhyArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Read).await?;
     let client = node.client();
     let reading = async {
         let cid = cid_of(client, context, args.path).await?;
-        client
-            .get_json::<WhyReply>("/api/v1/why", &[("cid", &cid)])
-            .await
+        client.call(routes::WHY, &[("cid", &cid)]).await
     };
     let reply = reading.await;
     let names = Names::read(client).await;
@@ -130,7 +127,7 @@ fn hold_text(hold: &ClusterHold) -> String {
     parts.join(", ")
 }
 
-pub fn owner_text(owner: &OwnerReply) -> String {
+pub(crate) fn owner_text(owner: &OwnerReply) -> String {
     let kind = owner.kind.replace('_', " ");
     match &owner.owner {
         Some(name) => format!("{kind} ({name})"),

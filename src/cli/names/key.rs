@@ -9,21 +9,20 @@ use clap::{Args, Subcommand, ValueEnum};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{
-        Context, Failure, Need, json_help,
-        output::{
-            self,
-            part_file::{PRIVATE, PartFile},
-        },
-        reach,
+use ipfs_kit_client::{Client, ClientError, routes};
+use ipfs_kit_ipfs::names;
+use ipfs_kit_server::http::rpc::key::{
+    KeyRenameReply, KeyReply, KeySignReply, KeyVerifyReply, KeysReply,
+};
+use ipfs_kit_store::{Keys, keys::OWN_KEY};
+
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::{
+        self,
+        part_file::{PRIVATE, PartFile},
     },
-    http::{
-        Client, ClientError,
-        rpc::key::{KeyRenameReply, KeyReply, KeySignReply, KeyVerifyReply, KeysReply},
-    },
-    names,
-    store::{Keys, keys::OWN_KEY},
+    reach,
 };
 
 /// Manages the keys that sign IPNS names. The key `self` is the node's identity.
@@ -31,7 +30,7 @@ use crate::{
 #[command(after_help = "Examples:
   ipfs-kit key gen blog
   ipfs-kit key ls -l")]
-pub struct KeyArgs {
+pub(crate) struct KeyArgs {
     #[command(subcommand)]
     command: KeyCommand,
     /// The multibase of IDs, or b58mh for the form of peer IDs
@@ -194,7 +193,7 @@ struct VerifyOutput {
     valid: bool,
 }
 
-pub async fn run(args: KeyArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: KeyArgs, context: &Context) -> Result<(), Failure> {
     let need = match args.command {
         KeyCommand::Gen { .. } | KeyCommand::Import { .. } => Need::Write,
         _ => Need::Repo,
@@ -216,12 +215,12 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 ("type", r#type),
                 ("size", &size.to_string()),
             ];
-            let reply = client.call_kubo("/api/v0/key/gen", &query).await?;
-            show_key(reply.json().await?, context)
+            let reply = client.call(routes::KEY_GEN, &query).await?;
+            show_key(reply, context)
         }
         KeyCommand::List { long } => {
-            let reply = client.call_kubo("/api/v0/key/list", &[base]).await?;
-            show_keys(reply.json().await?, *long, context)
+            let reply = client.call(routes::KEY_LIST, &[base]).await?;
+            show_keys(reply, *long, context)
         }
         KeyCommand::Rename {
             name,
@@ -234,11 +233,7 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 ("arg", new_name),
                 ("force", &force.to_string()),
             ];
-            let reply: KeyRenameReply = client
-                .call_kubo("/api/v0/key/rename", &query)
-                .await?
-                .json()
-                .await?;
+            let reply: KeyRenameReply = client.call(routes::KEY_RENAME, &query).await?;
 
             let output = KeyOutput {
                 name: reply.now,
@@ -254,8 +249,8 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 .map(|name| ("arg", name.as_str()))
                 .chain([base])
                 .collect();
-            let reply = client.call_kubo("/api/v0/key/rm", &query).await?;
-            show_keys(reply.json().await?, *long, context)
+            let reply = client.call(routes::KEY_RM, &query).await?;
+            show_keys(reply, *long, context)
         }
         KeyCommand::Export {
             name,
@@ -273,16 +268,16 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
         KeyCommand::Import { name, file, .. } => {
             context.note_stdin(std::slice::from_ref(file));
             let reply = client
-                .call_kubo_with_file("/api/v0/key/import", &[base, ("arg", name)], file)
+                .call_with_file(routes::KEY_IMPORT, &[base, ("arg", name)], file)
                 .await?;
-            show_key(reply.json().await?, context)
+            show_key(reply, context)
         }
         KeyCommand::Sign(Message { file, key }) => {
             context.note_stdin(std::slice::from_ref(file));
             let reply = client
-                .call_kubo_with_file("/api/v0/key/sign", &[base, ("key", key)], file)
+                .call_with_file(routes::KEY_SIGN, &[base, ("key", key)], file)
                 .await?;
-            let KeySignReply { key, signature } = reply.json().await?;
+            let KeySignReply { key, signature } = reply;
 
             let output = SignatureOutput {
                 id: key.id,
@@ -297,9 +292,7 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
             context.note_stdin(std::slice::from_ref(file));
             let query = [base, ("key", key), ("signature", signature)];
             let reply: KeyVerifyReply = client
-                .call_kubo_with_file("/api/v0/key/verify", &query, file)
-                .await?
-                .json()
+                .call_with_file(routes::KEY_VERIFY, &query, file)
                 .await?;
 
             let output = VerifyOutput {

@@ -11,16 +11,15 @@ use clap::{ArgAction, Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, content::pin::path_or_stdin, json_help, output, reach},
-    http::{
-        ClientError,
-        model::dag::PathReply,
-        rpc::name::{Inspection, PublishReply},
-    },
-    names::MAX_RECORD_BYTES,
-    store::keys::OWN_KEY,
+use ipfs_kit_client::{ClientError, routes};
+use ipfs_kit_ipfs::names::MAX_RECORD_BYTES;
+use ipfs_kit_server::http::{
+    model::dag::PathReply,
+    rpc::name::{Inspection, PublishReply},
 };
+use ipfs_kit_store::keys::OWN_KEY;
+
+use crate::cli::{Context, Failure, Need, content::pin::path_or_stdin, json_help, output, reach};
 
 /// Publishes and resolves names, which stay the same when their content changes.
 #[derive(Args, Debug)]
@@ -31,7 +30,7 @@ with a DNSLink.
 Examples:
   ipfs-kit name publish CID && ipfs-kit name resolve"
 )]
-pub struct NameArgs {
+pub(crate) struct NameArgs {
     #[command(subcommand)]
     command: NameCommand,
 }
@@ -168,7 +167,7 @@ struct RecordOutput {
     valid: Option<bool>,
 }
 
-pub async fn run(args: NameArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: NameArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         NameCommand::Publish(args) => publish(args, context).await,
         NameCommand::Resolve(args) => resolve(args, context).await,
@@ -193,12 +192,7 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
         .collect();
 
     let node = reach::node(context, Need::Write).await?;
-    let reply = node
-        .client()
-        .call_kubo("/api/v0/name/publish", &query)
-        .await?
-        .json()
-        .await?;
+    let reply = node.client().call(routes::NAME_PUBLISH, &query).await?;
     node.close().await;
 
     show_published(reply, args.quieter, context)
@@ -209,9 +203,8 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Write).await?;
     let reply = node
         .client()
-        .call_kubo_with_file("/api/v0/name/put", &[("arg", &args.name)], &args.file)
+        .call_with_file(routes::NAME_PUT, &[("arg", &args.name)], &args.file)
         .await?;
-    let reply = reply.json().await?;
     node.close().await;
     show_published(reply, false, context)
 }
@@ -267,12 +260,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     ];
 
     let node = reach::node(context, Need::Read).await?;
-    let PathReply { path } = node
-        .client()
-        .call_kubo("/api/v0/name/resolve", &query)
-        .await?
-        .json()
-        .await?;
+    let PathReply { path } = node.client().call(routes::NAME_RESOLVE, &query).await?;
     node.close().await;
 
     let output = NameOutput { path };
@@ -283,7 +271,7 @@ async fn get(name: &str, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Read).await?;
     let record = node
         .client()
-        .call_kubo("/api/v0/name/get", &[("arg", name)])
+        .call(routes::NAME_GET, &[("arg", name)])
         .await?
         .bytes()
         .await?;

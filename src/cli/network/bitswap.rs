@@ -4,23 +4,23 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, output, reach},
-    http::rpc::bitswap::{KeysReply, LedgerReply, Link, StatReply},
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rpc::bitswap::{KeysReply, LedgerReply, Link, StatReply};
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// Shows Bitswap statistics, wantlists and ledgers.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit bitswap stat")]
-pub struct BitswapArgs {
+pub(crate) struct BitswapArgs {
     #[command(subcommand)]
     pub command: BitswapCommand,
 }
 
 /// The subcommands of `bitswap`.
 #[derive(Subcommand, Debug)]
-pub enum BitswapCommand {
+pub(crate) enum BitswapCommand {
     /// Show the blocks sent and received since the daemon started
     #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit bitswap stat"))]
@@ -83,17 +83,13 @@ struct LedgerOutput {
     exchanges: u64,
 }
 
-pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
 
     match args.command {
         BitswapCommand::Stat { human } => {
-            let stat: StatReply = client
-                .call_kubo("/api/v0/bitswap/stat", &[])
-                .await?
-                .json()
-                .await?;
+            let stat: StatReply = client.call(routes::BITSWAP_STAT, &[]).await?;
 
             let output = StatOutput {
                 blocks_received: stat.blocks_received,
@@ -108,11 +104,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
         }
         BitswapCommand::Wantlist { peer } => {
             let query: Vec<_> = peer.iter().map(|peer| ("peer", peer.as_str())).collect();
-            let reply: KeysReply = client
-                .call_kubo("/api/v0/bitswap/wantlist", &query)
-                .await?
-                .json()
-                .await?;
+            let reply: KeysReply = client.call(routes::BITSWAP_WANTLIST, &query).await?;
 
             let output = WantlistOutput {
                 cids: reply.keys.into_iter().map(|Link { cid }| cid).collect(),
@@ -121,7 +113,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
         }
         BitswapCommand::Ledger { peer } => {
             let reply = client
-                .call_kubo("/api/v0/bitswap/ledger", &[("arg", &peer)])
+                .call(routes::BITSWAP_LEDGER, &[("arg", &peer)])
                 .await?;
             let LedgerReply {
                 peer,
@@ -129,7 +121,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
                 recv,
                 exchanged,
                 ..
-            } = reply.json().await?;
+            } = reply;
 
             let output = LedgerOutput {
                 id: peer,

@@ -4,10 +4,9 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::rpc::bootstrap::BootstrapReply,
-};
+use ipfs_kit_client::routes;
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Shows and changes the list of bootstrap peers.
 ///
@@ -17,14 +16,14 @@ use crate::{
 #[command(after_help = "Examples:
   ipfs-kit bootstrap ls
   ipfs-kit bootstrap add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...")]
-pub struct BootstrapArgs {
+pub(crate) struct BootstrapArgs {
     #[command(subcommand)]
     pub command: Option<BootstrapCommand>,
 }
 
 /// The subcommands of `bootstrap`.
 #[derive(Subcommand, Debug)]
-pub enum BootstrapCommand {
+pub(crate) enum BootstrapCommand {
     /// List the bootstrap peers
     #[command(after_help = json_help::<BootstrapOutput>("Examples:
   ipfs-kit bootstrap ls"))]
@@ -63,30 +62,23 @@ struct BootstrapOutput {
     peers: Vec<String>,
 }
 
-pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> {
     let need = match args.command {
         None | Some(BootstrapCommand::List) => Need::Read,
         Some(_) => Need::Write,
     };
     let node = reach::node(context, need).await?;
 
-    let (path, peers) = match args.command {
-        None | Some(BootstrapCommand::List) => ("/api/v0/bootstrap/list", Vec::new()),
-        Some(BootstrapCommand::Add { peers }) => ("/api/v0/bootstrap/add", peers),
+    let (route, peers) = match args.command {
+        None | Some(BootstrapCommand::List) => (routes::BOOTSTRAP_LIST, Vec::new()),
+        Some(BootstrapCommand::Add { peers }) => (routes::BOOTSTRAP_ADD, peers),
         Some(BootstrapCommand::Rm { all, peers }) if all || peers == ["all"] => {
-            ("/api/v0/bootstrap/rm/all", Vec::new())
+            (routes::BOOTSTRAP_RM_ALL, Vec::new())
         }
-        Some(BootstrapCommand::Rm { peers, .. }) => ("/api/v0/bootstrap/rm", peers),
+        Some(BootstrapCommand::Rm { peers, .. }) => (routes::BOOTSTRAP_RM, peers),
     };
     let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
-    let reply = async {
-        node.client()
-            .call_kubo(path, &query)
-            .await?
-            .json::<BootstrapReply>()
-            .await
-    }
-    .await;
+    let reply = async { node.client().call(route, &query).await }.await;
     node.close().await;
 
     let output = BootstrapOutput {

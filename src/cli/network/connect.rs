@@ -4,10 +4,9 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    config::address,
-};
+use ipfs_kit_config::address;
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Connects the daemon to a peer.
 #[derive(Args, Debug)]
@@ -17,14 +16,14 @@ prove that it is PEER; if PEER is connected already, the address is not tried.
 Examples:
   ipfs-kit connect /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
   ipfs-kit connect 192.168.1.7:4001"))]
-pub struct ConnectArgs {
+pub(crate) struct ConnectArgs {
     /// A multiaddress, with or without /p2p/PEER, or HOST:PORT
     #[arg(value_name = "ADDR")]
     pub address: String,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct ConnectOutput {
+pub(crate) struct ConnectOutput {
     /// ID of the peer that answered
     id: String,
     /// Multiaddress that was given
@@ -33,7 +32,7 @@ pub struct ConnectOutput {
     connected: bool,
 }
 
-pub async fn run(args: ConnectArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: ConnectArgs, context: &Context) -> Result<(), Failure> {
     let address = address::peer(&args.address)?.to_string();
     let node = reach::node(context, Need::Daemon).await?;
     let lines = node.client().connect_to(&address).await?;

@@ -1,22 +1,22 @@
 //! The commands about other peers.
 
-pub mod bitswap;
-pub mod bootstrap;
-pub mod connect;
-pub mod peers;
-pub mod ping;
-pub mod provide;
-pub mod pubsub;
-pub mod route;
-pub mod routing;
-pub mod swarm;
+pub(super) mod bitswap;
+pub(super) mod bootstrap;
+pub(super) mod connect;
+pub(super) mod peers;
+pub(super) mod ping;
+pub(super) mod provide;
+pub(super) mod pubsub;
+pub(super) mod route;
+pub(super) mod routing;
+pub(super) mod swarm;
 
 use clap::Subcommand;
 
 use super::output::{Context, Failure};
 
 #[derive(Subcommand, Debug)]
-pub enum Command {
+pub(super) enum Command {
     /// List the peers this node is connected to, as `swarm peers` does
     #[command(hide = true)]
     Peers(peers::PeersArgs),
@@ -41,7 +41,7 @@ pub enum Command {
     Pubsub(pubsub::PubsubArgs),
 }
 
-pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<(), Failure> {
     match command {
         Command::Peers(args) => peers::run(args, context).await,
         Command::Connect(args) => connect::run(args, context).await,

@@ -4,10 +4,10 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::{model::SwarmPeer, rest::peers::PeerScore},
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::{model::SwarmPeer, rest::peers::PeerScore};
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// The code of an inbound connection in Kubo's reply to `swarm/peers`.
 const DIRECTION_INBOUND: u8 = 1;
@@ -18,7 +18,7 @@ const DIRECTION_INBOUND: u8 = 1;
   ipfs-kit peers
   ipfs-kit peers --scores        their reputation as providers, with reasons
   ipfs-kit peers --format json | jq -r '.peers[].id'"))]
-pub struct PeersArgs {
+pub(crate) struct PeersArgs {
     /// Show the reputation of all peers that were observed, the best first
     #[arg(long)]
     pub scores: bool,
@@ -31,7 +31,7 @@ pub struct PeersArgs {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct PeersOutput {
+pub(crate) struct PeersOutput {
     peers: Vec<Peer>,
 }
 
@@ -56,7 +56,7 @@ struct Peer {
     reasons: Vec<String>,
 }
 
-pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let mut peers: Vec<_> = node
         .client()
@@ -67,7 +67,7 @@ pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
         .collect();
 
     if args.scores {
-        let scores: Vec<PeerScore> = node.client().get_json("/api/v1/peers/scores", &[]).await?;
+        let scores: Vec<PeerScore> = node.client().call(routes::PEERS_SCORES, &[]).await?;
         peers = scores
             .into_iter()
             .map(|score| scored(score, &mut peers))

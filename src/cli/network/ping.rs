@@ -4,17 +4,17 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Item, Listing, Need, json_help, reach},
-    http::rpc::ping::PingLine,
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rpc::ping::PingLine;
+
+use crate::cli::{Context, Failure, Item, Listing, Need, json_help, reach};
 
 /// Pings a peer once a second; the daemon connects to it if need be.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<Ping>>("Examples:
   ipfs-kit ping -n 3 /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
   ipfs-kit ping -n 1 192.168.1.7:4001"))]
-pub struct PingArgs {
+pub(crate) struct PingArgs {
     /// A peer ID, a multiaddress or HOST:PORT
     #[arg(value_name = "PEER")]
     pub peer: String,
@@ -35,15 +35,14 @@ impl Item for Ping {
     const LIST: &'static str = "pings";
 }
 
-pub async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let peer = args.peer;
     let count = args.count.to_string();
     let mut lines = node
         .client()
-        .call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)])
-        .await?
-        .lines();
+        .call(routes::PING, &[("arg", &peer), ("count", &count)])
+        .await?;
 
     let mut listing = Listing::live(context);
     let outcome = loop {

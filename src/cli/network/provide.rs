@@ -4,23 +4,23 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::time,
-    cli::{Context, Failure, Need, json_help, reach},
-};
+use ipfs_kit_base::time;
+use ipfs_kit_client::routes;
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Shows how the daemon announces its content, so that others find it.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit provide stat")]
-pub struct ProvideArgs {
+pub(crate) struct ProvideArgs {
     #[command(subcommand)]
     pub command: ProvideCommand,
 }
 
 /// The subcommands of `provide`.
 #[derive(Subcommand, Debug)]
-pub enum ProvideCommand {
+pub(crate) enum ProvideCommand {
     /// Show the progress of announcements
     #[command(after_help = json_help::<ProvideOutput>("New roots are announced at once, and all \
 again every twelve hours.
@@ -50,14 +50,12 @@ struct ProvideOutput {
     last_sweep_ms: Option<u64>,
 }
 
-pub async fn run(args: ProvideArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: ProvideArgs, context: &Context) -> Result<(), Failure> {
     let ProvideCommand::Stat { .. } = args.command;
     let node = reach::node(context, Need::Daemon).await?;
     let output: ProvideOutput = node
         .client()
-        .call_kubo("/api/v0/provide/stat", &[])
-        .await?
-        .json()
+        .call(routes::PROVIDE_STAT.read_as(), &[])
         .await?;
     context.show(&output, || output.text())
 }

@@ -6,24 +6,22 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{
-        Context, Failure, Need,
-        args::Format,
-        json_help,
-        output::{
-            self,
-            follow::{self, FollowArgs},
-            printable::printable,
-        },
-        reach,
+use ipfs_kit_client::{Client, route::Items, routes};
+use ipfs_kit_server::http::{
+    model::Strings,
+    rpc::pubsub::{PubsubMessage, decode, encode},
+};
+
+use crate::cli::{
+    Context, Failure, Need,
+    args::Format,
+    json_help,
+    output::{
+        self,
+        follow::{self, FollowArgs},
+        printable::printable,
     },
-    http::{
-        Client,
-        client::Lines,
-        model::Strings,
-        rpc::pubsub::{PubsubMessage, decode, encode},
-    },
+    reach,
 };
 
 /// Exchanges messages with the connected peers that subscribe to a topic. They are signed, but
@@ -32,7 +30,7 @@ use crate::{
 #[command(after_help = "Examples:
   ipfs-kit pubsub sub news --timeout 1s
   echo hello | ipfs-kit pubsub pub news")]
-pub struct PubsubArgs {
+pub(crate) struct PubsubArgs {
     #[command(subcommand)]
     command: PubsubCommand,
 }
@@ -103,7 +101,7 @@ struct Peers {
     peers: Vec<String>,
 }
 
-pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
 
@@ -129,11 +127,7 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
                 .await
         }
         PubsubCommand::Ls => {
-            let listed: Strings = client
-                .call_kubo("/api/v0/pubsub/ls", &[])
-                .await?
-                .json()
-                .await?;
+            let listed: Strings = client.call(routes::PUBSUB_LS, &[]).await?;
 
             let topics = listed
                 .strings
@@ -153,9 +147,7 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
         PubsubCommand::Peers { topic } => {
             let topic = encode(topic.unwrap_or_default());
             let listed: Strings = client
-                .call_kubo("/api/v0/pubsub/peers", &[("arg", &topic)])
-                .await?
-                .json()
+                .call(routes::PUBSUB_PEERS, &[("arg", &topic)])
                 .await?;
 
             let output = Peers {
@@ -171,17 +163,21 @@ fn decode_field(multibase: &str) -> Result<Vec<u8>, Failure> {
         .ok_or_else(|| Failure::new("invalid reply from the daemon: expected base64url"))
 }
 
-async fn subscribe(client: &Client, topic: &str, context: &Context) -> Result<Lines, Failure> {
+async fn subscribe(
+    client: &Client,
+    topic: &str,
+    context: &Context,
+) -> Result<Items<PubsubMessage>, Failure> {
     let reply = client
         .clone()
         .with_timeout(None)
-        .call_kubo("/api/v0/pubsub/sub", &[("arg", &encode(topic))])
+        .call(routes::PUBSUB_SUB, &[("arg", &encode(topic))])
         .await?;
     context.note("waiting for messages");
-    Ok(reply.lines())
+    Ok(reply)
 }
 
-async fn print_next(lines: &mut Lines, context: &Context) -> Result<(), Failure> {
+async fn print_next(lines: &mut Items<PubsubMessage>, context: &Context) -> Result<(), Failure> {
     let message: PubsubMessage = lines
         .next()
         .await?

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, output, reach},
-    http::rest::diagnostics::RoutesReply,
-    node::diagnostics::{ContentRoute, RouteStats, Source},
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_node::diagnostics::{ContentRoute, RouteStats, Source};
+use ipfs_kit_server::http::rest::diagnostics::RoutesReply;
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// Maximum number of CIDs in one request.
 const BATCH_SIZE: usize = 64;
@@ -16,7 +16,7 @@ const BATCH_SIZE: usize = 64;
 #[command(after_help = "Examples:
   ipfs-kit route optimize CID
   ipfs-kit route stat")]
-pub struct RouteArgs {
+pub(crate) struct RouteArgs {
     #[command(subcommand)]
     command: RouteCommand,
 }
@@ -38,7 +38,7 @@ enum RouteCommand {
     Stats,
 }
 
-pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     match args.command {
         RouteCommand::Optimize { cids } => {
@@ -46,7 +46,7 @@ pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
             for batch in cids.chunks(BATCH_SIZE) {
                 let reply: RoutesReply = node
                     .client()
-                    .get_json("/api/routes/optimize", &[("cids", &batch.join(","))])
+                    .call(routes::ROUTES_OPTIMIZE, &[("cids", &batch.join(","))])
                     .await?;
                 output.routes.extend(reply.routes);
             }
@@ -57,7 +57,7 @@ pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
             context.show(&output, || output.routes.iter().map(route_text).collect())
         }
         RouteCommand::Stats => {
-            let stats: RouteStats = node.client().get_json("/api/routes/stats", &[]).await?;
+            let stats: RouteStats = node.client().call(routes::ROUTES_STATS, &[]).await?;
             context.show(&stats, || stats_text(&stats))
         }
     }

@@ -7,26 +7,26 @@ use data_encoding::BASE64;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::OrderBy,
-    cli::{Context, Failure, Need, json_help, output, reach},
-    http::{model::RoutingEvent, rest::peers::PeerScore},
-    routing::reputation::NEUTRAL,
-};
+use ipfs_kit_base::OrderBy;
+use ipfs_kit_client::routes;
+use ipfs_kit_ipfs::routing::reputation::NEUTRAL;
+use ipfs_kit_server::http::{model::RoutingEvent, rest::peers::PeerScore};
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// Queries the DHT.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit routing findprovs CID
   ipfs-kit routing provide CID")]
-pub struct RoutingArgs {
+pub(crate) struct RoutingArgs {
     #[command(subcommand)]
     pub command: RoutingCommand,
 }
 
 /// The subcommands of `routing`.
 #[derive(Subcommand, Debug)]
-pub enum RoutingCommand {
+pub(crate) enum RoutingCommand {
     /// Find the providers of a CID
     #[command(after_help = json_help::<ProvidersOutput>("Examples:
   ipfs-kit routing findprovs CID
@@ -126,7 +126,7 @@ struct Announced {
     servers: u64,
 }
 
-pub async fn run(args: RoutingArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: RoutingArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         RoutingCommand::Findprovs { cid, num_providers } => {
             find_providers(cid, num_providers, context).await
@@ -150,9 +150,7 @@ async fn find_peer(peer: &str, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let event: RoutingEvent = node
         .client()
-        .call_kubo("/api/v0/routing/findpeer", &[("arg", peer)])
-        .await?
-        .json()
+        .call(routes::ROUTING_FINDPEER, &[("arg", peer)])
         .await?;
 
     let found = event
@@ -173,11 +171,7 @@ async fn provide(cids: &[String], recursive: bool, context: &Context) -> Result<
     if recursive {
         query.push(("recursive", "true"));
     }
-    let mut lines = node
-        .client()
-        .call_kubo("/api/v0/routing/provide", &query)
-        .await?
-        .lines();
+    let mut lines = node.client().call(routes::ROUTING_PROVIDE, &query).await?;
 
     let mut announced = Vec::new();
     for cid in context.cids(cids)? {
@@ -202,9 +196,7 @@ async fn get(key: &str, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let event: RoutingEvent = node
         .client()
-        .call_kubo("/api/v0/routing/get", &[("arg", key)])
-        .await?
-        .json()
+        .call(routes::ROUTING_GET, &[("arg", key)])
         .await?;
 
     let value = BASE64
@@ -220,7 +212,7 @@ async fn find_providers(
     context: &Context,
 ) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let scores: Vec<PeerScore> = node.client().get_json("/api/v1/peers/scores", &[]).await?;
+    let scores: Vec<PeerScore> = node.client().call(routes::PEERS_SCORES, &[]).await?;
     let score = |id: &str| {
         scores
             .iter()

@@ -6,22 +6,25 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::{
+    route::{Json, Route},
+    routes,
+};
+use ipfs_kit_config::duration;
+use ipfs_kit_server::http::{
+    model::Strings,
+    rest::peers::{BanReply, BanRequest, ResourceReply, ResourcesReply},
+    rpc::{
+        peering::{PeeringLine, PeeringReply},
+        swarm::AutonatReply,
+    },
+};
+
 use super::{
     connect::{self, ConnectArgs, ConnectOutput},
     peers::{self, PeersArgs, PeersOutput},
 };
-use crate::{
-    cli::{Context, Failure, Need, json_help, output, reach},
-    config::duration,
-    http::{
-        model::Strings,
-        rest::peers::{BanReply, BanRequest, ResourceReply, ResourcesReply},
-        rpc::{
-            peering::{PeeringLine, PeeringReply},
-            swarm::{AddrsReply, AutonatReply},
-        },
-    },
-};
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// Shows and changes the connections of the running daemon.
 #[derive(Args, Debug)]
@@ -29,14 +32,14 @@ use crate::{
   ipfs-kit swarm peers
   ipfs-kit swarm addrs listen
   ipfs-kit swarm disconnect 12D3Koo...")]
-pub struct SwarmArgs {
+pub(crate) struct SwarmArgs {
     #[command(subcommand)]
     pub command: SwarmCommand,
 }
 
 /// The subcommands of `swarm`.
 #[derive(Subcommand, Debug)]
-pub enum SwarmCommand {
+pub(crate) enum SwarmCommand {
     /// List the connected peers
     #[command(after_help = json_help::<PeersOutput>("Examples:
   ipfs-kit swarm peers"))]
@@ -61,8 +64,8 @@ Examples:
     Peering(PeeringCommand),
     /// Show and change the IP ranges whose peers are neither dialled nor accepted
     #[command(
-        after_help = "Changes last until the daemon stops. For permanent ones, use the setting \
-network.filters.
+        after_help = "Changes apply at once, and are saved in the repo. The ranges of the setting \
+network.filters return at each start.
 
 Examples:
   ipfs-kit swarm filters ls"
@@ -123,7 +126,7 @@ discovery.peering.
 Examples:
   ipfs-kit swarm peering ls"
 )]
-pub enum PeeringCommand {
+pub(crate) enum PeeringCommand {
     /// Stay connected to peers
     #[command(after_help = json_help::<PeeringOutput>("Examples:
   ipfs-kit swarm peering add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."))]
@@ -148,7 +151,7 @@ pub enum PeeringCommand {
 
 /// The subcommands of `swarm filters`.
 #[derive(Subcommand, Debug)]
-pub enum FiltersCommand {
+pub(crate) enum FiltersCommand {
     /// Add filters
     #[command(after_help = json_help::<FiltersOutput>("Examples:
   ipfs-kit swarm filters add /ip4/10.0.0.0/ipcidr/8"))]
@@ -174,7 +177,7 @@ pub enum FiltersCommand {
 
 /// The addresses that `swarm addrs` lists.
 #[derive(clap::ValueEnum, Debug, Clone, Copy)]
-pub enum Whose {
+pub(crate) enum Whose {
     /// Known addresses of the connected peers.
     Peers,
     /// Addresses on which this node listens.
@@ -224,7 +227,7 @@ struct PeerAddrs {
     addresses: Vec<String>,
 }
 
-pub async fn run(args: SwarmArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: SwarmArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         SwarmCommand::Peers(args) => peers::run(args, context).await,
         SwarmCommand::Connect(args) => connect::run(args, context).await,
@@ -235,19 +238,14 @@ pub async fn run(args: SwarmArgs, context: &Context) -> Result<(), Failure> {
         SwarmCommand::Filters { command } => {
             filters(command.unwrap_or(FiltersCommand::Ls), context).await
         }
-        SwarmCommand::Ban { peer, time } => {
-            ban("/api/v1/peers/ban", peer, Some(time), context).await
-        }
-        SwarmCommand::Unban { peer } => ban("/api/v1/peers/unban", peer, None, context).await,
+        SwarmCommand::Ban { peer, time } => ban(routes::PEERS_BAN, peer, Some(time), context).await,
+        SwarmCommand::Unban { peer } => ban(routes::PEERS_UNBAN, peer, None, context).await,
     }
 }
 
 async fn resources(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let output: ResourcesReply = node
-        .client()
-        .get_json("/api/v1/swarm/resources", &[])
-        .await?;
+    let output: ResourcesReply = node.client().call(routes::SWARM_RESOURCES, &[]).await?;
 
     let line = |resource: &ResourceReply| {
         let name = resource.name.replace('-', " ");
@@ -261,19 +259,13 @@ async fn resources(context: &Context) -> Result<(), Failure> {
 
 async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let (path, ranges) = match command {
-        FiltersCommand::Ls => ("/api/v0/swarm/filters", Vec::new()),
-        FiltersCommand::Add { ranges } => ("/api/v0/swarm/filters/add", ranges),
-        FiltersCommand::Rm { ranges } => ("/api/v0/swarm/filters/rm", ranges),
+    let (route, ranges) = match command {
+        FiltersCommand::Ls => (routes::SWARM_FILTERS, Vec::new()),
+        FiltersCommand::Add { ranges } => (routes::SWARM_FILTERS_ADD, ranges),
+        FiltersCommand::Rm { ranges } => (routes::SWARM_FILTERS_RM, ranges),
     };
     let query: Vec<_> = ranges.iter().map(|range| ("arg", range.as_str())).collect();
-    let reply: Strings = node.client().call_kubo(path, &query).await?.json().await?;
-
-    if !ranges.is_empty() {
-        context.note(
-            "note: this change lasts until the daemon stops; to keep it, set `network.filters`",
-        );
-    }
+    let reply: Strings = node.client().call(route, &query).await?;
 
     let output = FiltersOutput {
         filters: reply.strings,
@@ -282,7 +274,7 @@ async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failu
 }
 
 async fn ban(
-    path: &'static str,
+    route: Route<Json<BanRequest>, Json<BanReply>>,
     peer: String,
     time: Option<Duration>,
     context: &Context,
@@ -292,7 +284,7 @@ async fn ban(
         peer,
         seconds: time.map(|time| time.as_secs().max(1)),
     };
-    let BanReply { id, banned } = node.client().post_json(path, &request).await?;
+    let BanReply { id, banned } = node.client().post(route, &request).await?;
 
     let output = BanOutput { id, banned };
     context.show(&output, || {
@@ -306,14 +298,9 @@ async fn ban(
 
 async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let (path, peers) = match command {
+    let (route, peers) = match command {
         PeeringCommand::Ls => {
-            let reply: PeeringReply = node
-                .client()
-                .call_kubo("/api/v0/swarm/peering/ls", &[])
-                .await?
-                .json()
-                .await?;
+            let reply: PeeringReply = node.client().call(routes::SWARM_PEERING_LS, &[]).await?;
             let peers = reply
                 .peers
                 .into_iter()
@@ -325,12 +312,12 @@ async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failu
             let output = AddrsOutput { peers };
             return context.show(&output, || output.text(true, false));
         }
-        PeeringCommand::Add { peers } => ("/api/v0/swarm/peering/add", peers),
-        PeeringCommand::Rm { peers } => ("/api/v0/swarm/peering/rm", peers),
+        PeeringCommand::Add { peers } => (routes::SWARM_PEERING_ADD, peers),
+        PeeringCommand::Rm { peers } => (routes::SWARM_PEERING_RM, peers),
     };
 
     let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
-    let mut lines = node.client().call_kubo(path, &query).await?.lines();
+    let mut lines = node.client().call(route, &query).await?;
     let mut changed = Vec::new();
     while let Some(PeeringLine { id, .. }) = lines.next().await? {
         changed.push(id);
@@ -343,12 +330,7 @@ async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failu
 async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
-    let reply: Strings = node
-        .client()
-        .call_kubo("/api/v0/swarm/disconnect", &query)
-        .await?
-        .json()
-        .await?;
+    let reply: Strings = node.client().call(routes::SWARM_DISCONNECT, &query).await?;
 
     // The lines have Kubo's form: "disconnect PEER success" or "disconnect PEER failure: REASON".
     let (succeeded, failed): (Vec<_>, Vec<_>) = reply
@@ -386,30 +368,19 @@ async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Fai
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     let addrs = match whose {
-        Whose::Peers => {
-            client
-                .call_kubo("/api/v0/swarm/addrs", &[])
-                .await?
-                .json::<AddrsReply>()
-                .await?
-                .addrs
-        }
+        Whose::Peers => client.call(routes::SWARM_ADDRS, &[]).await?.addrs,
         Whose::Autonat => {
-            let reply: AutonatReply = client
-                .call_kubo("/api/v0/swarm/addrs/autonat", &[])
-                .await?
-                .json()
-                .await?;
+            let reply: AutonatReply = client.call(routes::SWARM_ADDRS_AUTONAT, &[]).await?;
             BTreeMap::from([(client.id().await?.id, reply.reachable)])
         }
         Whose::Listen | Whose::Local => {
             let listen = matches!(whose, Whose::Listen);
-            let path = if listen {
-                "/api/v0/swarm/addrs/listen"
+            let route = if listen {
+                routes::SWARM_ADDRS_LISTEN
             } else {
-                "/api/v0/swarm/addrs/local"
+                routes::SWARM_ADDRS_LOCAL
             };
-            let own: Strings = client.call_kubo(path, &[]).await?.json().await?;
+            let own: Strings = client.call(route, &[]).await?;
             BTreeMap::from([(client.id().await?.id, own.strings)])
         }
     };

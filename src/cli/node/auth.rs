@@ -6,15 +6,15 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::{time, units},
-    cli::{Context, Failure, Need, json_help, reach},
-    config::{duration, value::size},
-    http::{
-        Client, Scope, access,
-        rest::auth::{ApiToken, ApiTokens, CreateApiToken, NewApiToken, RevokeApiToken},
-    },
+use ipfs_kit_base::{time, units};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_config::{duration, value::size};
+use ipfs_kit_server::http::{
+    Scope, access,
+    rest::auth::{ApiToken, ApiTokens, CreateApiToken, NewApiToken, RevokeApiToken},
 };
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Creates, lists and revokes the API tokens of this node or its cluster. The node's own tokens can
 /// be managed without a daemon.
@@ -22,13 +22,13 @@ use crate::{
 #[command(
     after_help = "Tokens are required when the API listens beyond loopback, or the setting \
 api.auth is `required`.
-With --api-url, commands send the token in IPFS_KIT_API_TOKEN or --api-token-file.
+Commands send the token in --api-token-file, and with --api-url also that in IPFS_KIT_API_TOKEN.
 
 Examples:
   ipfs-kit auth create laptop --scope read,write
   ipfs-kit auth ls"
 )]
-pub struct AuthArgs {
+pub(crate) struct AuthArgs {
     #[command(subcommand)]
     command: AuthCommand,
 }
@@ -106,7 +106,7 @@ fn bytes(text: &str) -> Result<u64, &'static str> {
     units::read_size(text).ok_or("expected a number of bytes, or a size such as 500MB or 10GiB")
 }
 
-pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
     let AuthCommand::Stored(command) = args.command else {
         let output = SecretOutput {
             token: access::new_secret(),
@@ -146,16 +146,16 @@ async fn call(command: TokenCommand, client: &Client, context: &Context) -> Resu
                 max_bytes,
                 cluster,
             };
-            let created: NewApiToken = client.post_json("/api/v1/auth/tokens", &request).await?;
+            let created: NewApiToken = client.post(routes::CREATE_API_TOKEN, &request).await?;
             context.show(&created, || created.token.clone())
         }
         TokenCommand::List => {
-            let listed: ApiTokens = client.get_json("/api/v1/auth/tokens", &[]).await?;
+            let listed: ApiTokens = client.call(routes::API_TOKENS, &[]).await?;
             context.show(&listed, || lines(&listed.tokens))
         }
         TokenCommand::Revoke { name } => {
             let revoked: ApiToken = client
-                .post_json("/api/v1/auth/tokens/revoke", &RevokeApiToken { name })
+                .post(routes::AUTH_TOKENS_REVOKE, &RevokeApiToken { name })
                 .await?;
             context.show(&revoked, || {
                 format!("revoked {}{}", revoked.name, cluster_suffix(&revoked))

@@ -2,16 +2,16 @@
 
 use clap::{Args, Subcommand};
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::rest::diagnostics::{BackendsReply, RestartReply},
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rest::diagnostics::{BackendsReply, RestartReply};
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Checks and restarts the daemon's backends.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit backend health")]
-pub struct BackendArgs {
+pub(crate) struct BackendArgs {
     #[command(subcommand)]
     command: BackendCommand,
 }
@@ -43,11 +43,11 @@ Examples:
     },
 }
 
-pub async fn run(args: BackendArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: BackendArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     match args.command {
         BackendCommand::Health { .. } => {
-            let output: BackendsReply = node.client().get_json("/api/backends/health", &[]).await?;
+            let output: BackendsReply = node.client().call(routes::BACKENDS_HEALTH, &[]).await?;
             context.show(&output, || text(&output))?;
             if output.healthy {
                 Ok(())
@@ -58,9 +58,7 @@ pub async fn run(args: BackendArgs, context: &Context) -> Result<(), Failure> {
         BackendCommand::Restart { name } => {
             let output: RestartReply = node
                 .client()
-                .call_kubo("/api/backends/restart", &[("name", &name)])
-                .await?
-                .json()
+                .call(routes::BACKENDS_RESTART, &[("name", &name)])
                 .await?;
             context.show(&output, || format!("{}: {}", output.name, output.done))
         }

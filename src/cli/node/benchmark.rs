@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, output, reach},
-    config::duration,
-    node::diagnostics::{Benchmark, BenchmarkOptions},
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_config::duration;
+use ipfs_kit_node::diagnostics::{Benchmark, BenchmarkOptions};
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// Measures how fast the node's machine hashes, adds, fetches and reads small files.
 #[derive(Args, Debug)]
@@ -17,7 +17,7 @@ use crate::{
 
 Examples:
   ipfs-kit benchmark --duration 2 --workers 8"))]
-pub struct BenchmarkArgs {
+pub(crate) struct BenchmarkArgs {
     /// Time for all operations together: seconds, or 500ms, 2m
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
     duration: Duration,
@@ -26,7 +26,7 @@ pub struct BenchmarkArgs {
     workers: usize,
 }
 
-pub async fn run(args: BenchmarkArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: BenchmarkArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let timeout = context
         .timeout()
@@ -38,7 +38,7 @@ pub async fn run(args: BenchmarkArgs, context: &Context) -> Result<(), Failure> 
         duration: args.duration.as_secs_f64(),
         workers: args.workers,
     };
-    let measured = client.post_json("/api/benchmark", &options).await;
+    let measured = client.post(routes::BENCHMARK, &options).await;
     node.close().await;
 
     let measured: Benchmark = measured?;

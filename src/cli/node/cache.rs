@@ -2,13 +2,10 @@
 
 use clap::{Args, Subcommand};
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, output::bytes, reach},
-    http::{
-        Client,
-        rest::tier::{BlockTotal, CacheStats},
-    },
-};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::rest::tier::{BlockTotal, CacheStats};
+
+use crate::cli::{Context, Failure, Need, json_help, output::bytes, reach};
 
 /// Shows the hits of each storage tier, and empties the disk cache.
 #[derive(Args, Debug)]
@@ -16,7 +13,7 @@ use crate::{
 
 Examples:
   ipfs-kit cache stat")]
-pub struct CacheArgs {
+pub(crate) struct CacheArgs {
     #[command(subcommand)]
     command: CacheCommand,
 }
@@ -33,7 +30,7 @@ enum CacheCommand {
     Clear,
 }
 
-pub async fn run(args: CacheArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: CacheArgs, context: &Context) -> Result<(), Failure> {
     let need = match args.command {
         CacheCommand::Stats => Need::Read,
         CacheCommand::Clear => Need::Repo,
@@ -47,11 +44,11 @@ pub async fn run(args: CacheArgs, context: &Context) -> Result<(), Failure> {
 async fn call(command: CacheCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
         CacheCommand::Stats => {
-            let stats: CacheStats = client.get_json("/api/v1/cache/stats", &[]).await?;
+            let stats: CacheStats = client.call(routes::CACHE_STATS, &[]).await?;
             context.show(&stats, || table(&stats))
         }
         CacheCommand::Clear => {
-            let removed: BlockTotal = client.post_json("/api/v1/cache/clear", &()).await?;
+            let removed: BlockTotal = client.call(routes::CACHE_CLEAR, &[]).await?;
             context.show(&removed, || {
                 format!(
                     "removed {} blocks, {}",

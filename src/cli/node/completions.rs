@@ -10,7 +10,7 @@ use crate::cli::{Failure, args::Cli, output};
   ipfs-kit completions bash > ~/.local/share/bash-completion/completions/ipfs-kit
   ipfs-kit completions zsh > ~/.zfunc/_ipfs-kit      a folder of your fpath
   ipfs-kit completions fish > ~/.config/fish/completions/ipfs-kit.fish")]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// The shell
     #[arg(value_enum, value_name = "SHELL")]
     pub shell: Shell,
@@ -18,7 +18,7 @@ pub struct CompletionsArgs {
 
 /// A shell.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shell {
+pub(crate) enum Shell {
     /// Bash 4.4 or later, with bash-completion
     Bash,
     /// zsh
@@ -27,7 +27,7 @@ pub enum Shell {
     Fish,
 }
 
-pub fn run(args: &CompletionsArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &CompletionsArgs) -> Result<(), Failure> {
     let mut command = Cli::command();
     let shell = match args.shell {
         Shell::Bash => clap_complete::Shell::Bash,

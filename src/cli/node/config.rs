@@ -10,31 +10,32 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use ipfs_kit_config::{
+    Config, ConfigError, Settings,
+    keys::{self, KEYS, Key},
+    launch::Launch,
+    repo::api_file,
+    settings::{self, Origin},
+    share_with_daemon, variables, working_folder,
+};
+use ipfs_kit_ipfs::content::folder_of;
+use ipfs_kit_store::Repo;
+
 use super::config_kubo::{self, KuboArgs};
-use crate::{
-    cli::{
-        Context, Failure, json_help, missing_repo,
-        output::part_file::{PRIVATE, PartFile, folder_of},
-        reach,
-    },
-    config::{
-        Config, ConfigError, Settings,
-        keys::{self, KEYS, Key},
-        launch::Launch,
-        repo::api_file,
-        settings::{self, Origin},
-        share_with_daemon, variables,
-    },
-    store::Repo,
+use crate::cli::{
+    Context, Failure, json_help, missing_repo,
+    output::part_file::{PRIVATE, PartFile},
+    reach,
 };
 
 /// Shows, changes and checks settings.
 ///
 /// A flag overrides the environment variable, which overrides the settings file, which overrides
-/// the default. The file is the first of ./ipfs_config.yaml, ./ipfs_config.json, config.yaml and
-/// config.json in the repo, in ~/.ipfs_kit (unless that is another repo) and in /etc/ipfs_kit;
-/// --config FILE names another. Once a daemon has run on the repo, these commands use its file,
-/// variables and flags. Most changes need a restart of the daemon; `config set` says so.
+/// the default. The file is the first of config.yaml and config.json in the repo, in ~/.ipfs_kit
+/// (unless that is another repo) and in /etc/ipfs_kit; --config FILE names another. Without
+/// --config, ./ipfs_config.yaml can add limits and timeouts. Once a daemon has run on the repo,
+/// these commands use its file, variables and flags. Most changes need a restart of the daemon;
+/// `config set` says so.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit config show                              every setting with its value and origin
@@ -44,7 +45,7 @@ use crate::{
   ipfs-kit config check
   ipfs-kit config --json Swarm.ConnMgr.HighWater 400  as with Kubo")]
 #[command(subcommand_negates_reqs = true, arg_required_else_help = true)]
-pub struct ConfigArgs {
+pub(crate) struct ConfigArgs {
     #[command(subcommand)]
     command: Option<ConfigCommand>,
     #[command(flatten)]
@@ -168,14 +169,9 @@ struct CheckOutput {
     errors: Vec<String>,
 }
 
-pub async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
-        None if reach::named_api(context).is_some() => {
-            match reach::overridden_repo(context).await {
-                Some(conflict) => Err(Failure::new(conflict)),
-                None => config_kubo::run(args.kubo, context).await,
-            }
-        }
+        None if reach::named_api(context).is_some() => config_kubo::run(args.kubo, context).await,
         None => config_kubo::run(args.kubo, &context.of_daemon()?).await,
         Some(ConfigCommand::Get { key }) => get(&key, &of_local_daemon(context)?),
         Some(ConfigCommand::Set { key, value }) => set(&key, &value, &of_local_daemon(context)?),
@@ -259,8 +255,8 @@ fn note_override(origin: &Origin, context: &Context) {
     context.note(&format!("note: {note}"));
 }
 
-fn json_of(value: crate::config::value::Value) -> Value {
-    use crate::config::value::Value as SettingValue;
+fn json_of(value: ipfs_kit_config::value::Value) -> Value {
+    use ipfs_kit_config::value::Value as SettingValue;
     match value {
         SettingValue::Number(n) => json!(n),
         SettingValue::Flag(on) => json!(on),
@@ -396,10 +392,13 @@ fn check(context: &Context) -> Result<(), Failure> {
                 context.note(&format!("note: {notice}"));
             }
             errors.extend(settings.unknown.iter().cloned());
+            let is_new = |mistake: &&ConfigError| !settings.unknown.contains(mistake);
+            errors.extend(settings.mistakes.iter().filter(is_new).cloned());
             errors.extend(settings.config(context.repo().unwrap_or_default()).err());
         }
         Err(error) => errors.push(error),
     }
+    errors.extend(variables::check().err());
 
     let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     let file = file.as_ref().map(|path| path.display().to_string());
@@ -460,6 +459,15 @@ fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure
 
 fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
+    if let Some(url) = &context.common.api_url
+        && context.common.config.is_none()
+        && context.common.repo.is_none()
+    {
+        return Err(Failure::new(format!(
+            "`config set` changes a file on this machine, not the node at {url}; run it on that \
+             node, or leave out `--api-url`"
+        )));
+    }
     check_effect(key, value, context)?;
 
     // The settings file of a new repo is in its folder.
@@ -507,7 +515,13 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
 /// Prints notes if a change of `key` in the file `path` does not reach the daemon immediately.
 fn note_effect(key: &Key, path: &Path, context: &Context) {
     if let Ok(settings) = context.load_settings() {
-        note_override(&settings.origin(key), context);
+        let origin = settings.origin(key);
+        note_override(&origin, context);
+        if let Origin::File(file, _) = &origin
+            && context.search().working_file().as_ref() == Some(file)
+        {
+            context.note(&format!("note: {origin} overrides this value"));
+        }
     }
 
     let launch = context
@@ -518,6 +532,7 @@ fn note_effect(key: &Key, path: &Path, context: &Context) {
     if let Some(launch) = launch
         && context.launch().is_none()
         && !launch.reads(path)
+        && !(launch.reads_in_part(path) && working_folder::allows(key.name))
     {
         let read = launch
             .file()

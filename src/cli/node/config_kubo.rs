@@ -5,13 +5,13 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::{
-    cli::{Context, Failure, Need, reach},
-    http::rpc::config::ConfigField,
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rpc::config::ConfigField;
+
+use crate::cli::{Context, Failure, Need, reach};
 
 #[derive(Args, Debug)]
-pub struct KuboArgs {
+pub(super) struct KuboArgs {
     /// A key of Kubo's configuration, such as Addresses.API, to show or change in place of a
     /// command
     #[arg(required = true, value_parser = kubo_key)]
@@ -40,7 +40,7 @@ fn kubo_key(text: &str) -> Result<String, &'static str> {
     }
 }
 
-pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
     let words = args
         .key
         .iter()
@@ -53,12 +53,7 @@ pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
         None => Need::Repo,
     };
     let node = reach::node(context, need).await?;
-    let ConfigField { key, value, notes } = node
-        .client()
-        .call_kubo("/api/v0/config", &query)
-        .await?
-        .json()
-        .await?;
+    let ConfigField { key, value, notes } = node.client().call(routes::CONFIG, &query).await?;
     node.close().await;
 
     for note in &notes {

@@ -2,21 +2,21 @@
 
 use clap::Args;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::rest::doctor::DoctorReply,
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::rest::doctor::DoctorReply;
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Diagnoses the daemon's connectivity, reachability and cluster, and suggests fixes, including
 /// changes on the router.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<DoctorReply>("Examples:
   ipfs-kit doctor"))]
-pub struct DoctorArgs {}
+pub(crate) struct DoctorArgs {}
 
-pub async fn run(DoctorArgs {}: DoctorArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(DoctorArgs {}: DoctorArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let output: DoctorReply = node.client().get_json("/api/v1/doctor", &[]).await?;
+    let output: DoctorReply = node.client().call(routes::DOCTOR, &[]).await?;
     context.show(&output, || text(&output))
 }
 

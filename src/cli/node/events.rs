@@ -5,17 +5,16 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
-use crate::{
-    cli::{
-        Context, Failure, Need, json_help,
-        output::{
-            follow::{self, FollowArgs},
-            printable::printable,
-        },
-        reach,
+use ipfs_kit_client::Lines;
+use ipfs_kit_node::events::{Event, Topic};
+
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::{
+        follow::{self, FollowArgs},
+        printable::printable,
     },
-    events::{Event, Topic},
-    http::client::Lines,
+    reach,
 };
 
 /// How late a heartbeat may be before the connection counts as lost.
@@ -29,7 +28,7 @@ JSON output has one object per line.
 Examples:
   ipfs-kit events --timeout 1s
   ipfs-kit events tasks alerts --format json --timeout 1s"))]
-pub struct EventsArgs {
+pub(crate) struct EventsArgs {
     /// Show only events of these topics [default: all]
     #[arg(value_name = "TOPIC", value_parser = Topic::NAMES, value_delimiter = ',')]
     topics: Vec<String>,
@@ -40,7 +39,7 @@ pub struct EventsArgs {
     until: FollowArgs,
 }
 
-pub async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
     let client = reach::node(context, Need::Daemon)
         .await?
         .client()

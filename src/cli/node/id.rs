@@ -16,7 +16,7 @@ Examples:
   ipfs-kit id
   ipfs-kit id -f '<id>'
   ipfs-kit id --format json"))]
-pub struct IdArgs {
+pub(crate) struct IdArgs {
     /// Another peer; the daemon connects to it if necessary [default: this node]
     #[arg(value_name = "PEER")]
     pub peer: Option<String>,
@@ -39,7 +39,7 @@ struct IdOutput {
     public_key: String,
 }
 
-pub async fn run(args: IdArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: IdArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let reply = match &args.peer {
         Some(peer) => node.client().id_of(peer).await?,

@@ -4,18 +4,17 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, json_help},
-    config::{keys, settings},
-    store::Repo,
-};
+use ipfs_kit_config::{keys, settings};
+use ipfs_kit_store::Repo;
+
+use crate::cli::{Context, Failure, json_help};
 
 /// Creates a repo with a new identity. An existing repo does not change.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<InitOutput>("Examples:
   ipfs-kit init                     in ~/.ipfs_kit
   ipfs-kit --repo /data/ipfs init   elsewhere"))]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
     /// Set network.profile for a new repo: the networks that the node takes part in
     #[arg(short, long, value_parser = ["local", "public", "server", "lowpower"])]
     profile: Option<String>,
@@ -31,7 +30,7 @@ struct InitOutput {
     created: bool,
 }
 
-pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
     let repo = context.repo()?;
     let report = Repo::init(&repo)?;
     match &args.profile {

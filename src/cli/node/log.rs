@@ -4,17 +4,17 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::{Client, log::LogEntry, model::Strings, rpc::log::LogLevelReply},
-};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::{log::LogEntry, model::Strings};
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Follows the daemon's log, and changes its levels until the daemon stops.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit log level dht debug
   ipfs-kit log tail")]
-pub struct LogArgs {
+pub(crate) struct LogArgs {
     #[command(subcommand)]
     command: LogCommand,
 }
@@ -68,19 +68,14 @@ struct SubsystemsOutput {
     subsystems: Vec<String>,
 }
 
-pub async fn run(args: LogArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: LogArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     match args.command {
         LogCommand::Level { subsystem, level } => {
             levels(node.client(), subsystem, level, context).await
         }
         LogCommand::Ls => {
-            let Strings { strings } = node
-                .client()
-                .call_kubo("/api/v0/log/ls", &[])
-                .await?
-                .json()
-                .await?;
+            let Strings { strings } = node.client().call(routes::LOG_LS, &[]).await?;
             let output = SubsystemsOutput {
                 subsystems: strings,
             };
@@ -92,9 +87,9 @@ pub async fn run(args: LogArgs, context: &Context) -> Result<(), Failure> {
             drop(node);
 
             let query = [("log-level", log_level.as_deref().unwrap_or_default())];
-            let mut lines = client.call_kubo("/api/v0/log/tail", &query).await?.lines();
+            let mut lines = client.call(routes::LOG_TAIL, &query).await?;
             for _ in 0..count.unwrap_or(u64::MAX) {
-                let Some(entry) = lines.next::<LogEntry>().await? else {
+                let Some(entry) = lines.next().await? else {
                     break;
                 };
                 // A message may quote a peer, who must not control the terminal.
@@ -114,13 +109,7 @@ async fn levels(
     level: Option<String>,
     context: &Context,
 ) -> Result<(), Failure> {
-    let call = async |args: &[(&'static str, &str)]| {
-        client
-            .call_kubo("/api/v0/log/level", args)
-            .await?
-            .json::<LogLevelReply>()
-            .await
-    };
+    let call = async |args: &[(&'static str, &str)]| client.call(routes::LOG_LEVEL, args).await;
     let args: Vec<_> = subsystem
         .iter()
         .chain(&level)

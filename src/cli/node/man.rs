@@ -17,12 +17,12 @@ use crate::cli::{Failure, args::Cli};
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit man ~/.local/share/man/man1")]
-pub struct ManArgs {
+pub(crate) struct ManArgs {
     /// The folder for the pages; it is created if needed
     folder: PathBuf,
 }
 
-pub fn run(args: &ManArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &ManArgs) -> Result<(), Failure> {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
 

@@ -6,13 +6,13 @@ use clap::Args;
 use futures::FutureExt;
 use tokio::net::TcpListener;
 
+use ipfs_kit_base::Tasks;
+use ipfs_kit_client::Client;
+
 use super::daemon::Stop;
 use crate::{
-    base::Tasks,
     cli::{Context, Failure, Need, reach},
-    http::Client,
     mcp::{self, Folders, Guards, Permissions, Server, Service},
-    web,
 };
 
 /// Shorter than the minute after which most MCP clients give up, so that the assistant receives the
@@ -31,7 +31,7 @@ Examples:
   ipfs-kit mcp
   ipfs-kit mcp --allow-write --allow-folder photos"
 )]
-pub struct McpArgs {
+pub(crate) struct McpArgs {
     /// Offer the tools that add, pin, unpin, and run and cancel jobs
     #[arg(long)]
     allow_write: bool,
@@ -51,7 +51,7 @@ pub struct McpArgs {
     host: IpAddr,
 }
 
-pub async fn run(args: McpArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: McpArgs, context: &Context) -> Result<(), Failure> {
     let folders = Folders::new(&args.allow_folder, &context.repo()?).map_err(Failure::new)?;
     let permissions = Arc::new(Permissions {
         write: args.allow_write,
@@ -114,9 +114,10 @@ async fn serve_http(
     let listener = TcpListener::bind((host, port)).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
 
+    context.settings()?.check()?;
     let access = context.settings()?.access(&context.config()?);
     let load = |certificate: &PathBuf| {
-        web::Tls::load(
+        ipfs_kit_web::Tls::load(
             certificate,
             access.certificate_key.as_ref().unwrap_or(certificate),
         )
@@ -128,8 +129,10 @@ async fn serve_http(
     }
 
     // The daemon trusts every request on its Unix socket, so this server must check tokens itself.
+    let requires_token = !host.is_loopback() || server.client.uses_socket();
     let guards = Guards {
-        requires_token: !host.is_loopback() || server.client.uses_socket(),
+        requires_token,
+        local_callers: ipfs_kit_web::LocalCallers::new(&context.repo()?, !requires_token),
     };
     let mut stop = Stop::listen()?;
     let tasks = Tasks::new();
@@ -138,9 +141,9 @@ async fn serve_http(
         if tls.is_some() { "https" } else { "http" },
         mcp::PATH
     ));
-    web::Server::new(
+    ipfs_kit_web::Server::new(
         listener,
-        web::ServerOptions {
+        ipfs_kit_web::ServerOptions {
             tls,
             ..Default::default()
         },

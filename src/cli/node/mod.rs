@@ -1,36 +1,36 @@
 //! The commands that run, set up and inspect this node.
 
-pub mod auth;
-pub mod backend;
-pub mod benchmark;
+pub(super) mod auth;
+pub(super) mod backend;
+pub(super) mod benchmark;
 mod cache;
-pub mod completions;
-pub mod config;
+pub(super) mod completions;
+pub(super) mod config;
 mod config_kubo;
-pub mod daemon;
-pub mod demo;
-pub mod doctor;
-pub mod events;
-pub mod id;
-pub mod init;
-pub mod log;
-pub mod man;
+pub(super) mod daemon;
+pub(super) mod demo;
+pub(super) mod doctor;
+pub(super) mod events;
+pub(super) mod id;
+pub(super) mod init;
+pub(super) mod log;
+pub(super) mod man;
 mod mcp;
-pub mod plugin;
-pub mod repo;
-pub mod status;
+pub(super) mod plugin;
+pub(super) mod repo;
+pub(super) mod status;
 mod throw_away;
 mod tier;
 mod top;
-pub mod ui;
-pub mod version;
+pub(super) mod ui;
+pub(super) mod version;
 
 use clap::Subcommand;
 
 use super::output::{Context, Failure};
 
 #[derive(Subcommand, Debug)]
-pub enum Command {
+pub(super) enum Command {
     /// Create a repo with a new identity
     Init(init::InitArgs),
     /// Run this node until Ctrl-C or SIGTERM
@@ -81,7 +81,7 @@ pub enum Command {
     Demo(demo::DemoArgs),
 }
 
-pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<(), Failure> {
     match command {
         Command::Init(args) => init::run(args, &context.standalone()).await,
         Command::Daemon(args) if args.status => status::show(context).await,

@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, output::printable::printable, reach},
-    http::rest::plugins::{PluginList, PluginName, PluginResult},
-    plugins::{PluginCall, PluginStatus},
-};
+use ipfs_kit_client::routes;
+use ipfs_kit_node::plugins::{PluginCall, PluginStatus};
+use ipfs_kit_server::http::rest::plugins::{PluginList, PluginName, PluginResult};
+
+use crate::cli::{Context, Failure, Need, json_help, output::printable::printable, reach};
 
 #[derive(Args, Debug)]
 #[command(
@@ -16,7 +16,7 @@ use crate::{
 Examples:
   ipfs-kit plugin ls"
 )]
-pub struct PluginArgs {
+pub(crate) struct PluginArgs {
     #[command(subcommand)]
     command: Command,
 }
@@ -73,16 +73,16 @@ fn value(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|_| text.into())
 }
 
-pub async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     // Each plugin has a time limit of its own.
     let untimed_client = node.client().clone().with_timeout(context.timeout_or(None));
 
     let (route, name) = match args.command {
-        Command::Enable { name } => ("/api/v1/plugins/enable", name),
-        Command::Disable { name } => ("/api/v1/plugins/disable", name),
+        Command::Enable { name } => (routes::PLUGINS_ENABLE, name),
+        Command::Disable { name } => (routes::PLUGINS_DISABLE, name),
         Command::List => {
-            let list: PluginList = node.client().get_json("/api/v1/plugins", &[]).await?;
+            let list: PluginList = node.client().call(routes::PLUGINS, &[]).await?;
             return context.show(&list, || {
                 Vec::from_iter(list.plugins.iter().map(line)).join("\n")
             });
@@ -99,16 +99,12 @@ pub async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
                 args,
                 kwargs: arg.into_iter().collect(),
             };
-            let reply: PluginResult = untimed_client
-                .post_json("/api/v1/plugins/call", &call)
-                .await?;
+            let reply: PluginResult = untimed_client.post(routes::PLUGINS_CALL, &call).await?;
             return context.show(&reply, || format!("{:#}", reply.result));
         }
     };
 
-    let status: PluginStatus = untimed_client
-        .post_json(route, &PluginName { name })
-        .await?;
+    let status: PluginStatus = untimed_client.post(route, &PluginName { name }).await?;
     context.show(&status, || line(&status))
 }
 

@@ -7,14 +7,14 @@ use rustix::fs::{FlockOperation, flock};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::time,
-    cli::{Context, Failure, Need, json_help, output, reach},
-    http::{
-        monitor::{Ready, Settled},
-        rest::process::{DaemonStatus, ProcessHealth},
-    },
+use ipfs_kit_base::time;
+use ipfs_kit_client::routes;
+use ipfs_kit_server::http::{
+    monitor::{Ready, Settled},
+    rest::process::{DaemonStatus, ProcessHealth},
 };
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// How often the repo's lock is polled: `flock` cannot wait with a timeout.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,7 +24,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[command(after_help = json_help::<DaemonStatus>("Examples:
   ipfs-kit status
   ipfs-kit status --ready"))]
-pub struct StatusArgs {
+pub(crate) struct StatusArgs {
     /// Fail unless the daemon is ready: it has started and, in a cluster, reaches a leader
     #[arg(long)]
     ready: bool,
@@ -37,7 +37,7 @@ pub struct StatusArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ShutdownOutput>("Examples:
   ipfs-kit shutdown"))]
-pub struct ShutdownArgs {}
+pub(crate) struct ShutdownArgs {}
 
 #[derive(Serialize, JsonSchema)]
 struct ShutdownOutput {
@@ -47,27 +47,27 @@ struct ShutdownOutput {
     stopped: bool,
 }
 
-pub async fn run(args: StatusArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: StatusArgs, context: &Context) -> Result<(), Failure> {
     if args.ready {
         let _: Ready = reach::node(context, Need::Daemon)
             .await?
             .client()
-            .get_json("/ready", &[])
+            .call(routes::READY, &[])
             .await?;
     }
     if args.settled {
         let _: Settled = reach::node(context, Need::Daemon)
             .await?
             .client()
-            .get_json("/settled", &[])
+            .call(routes::SETTLED, &[])
             .await?;
     }
     show(context).await
 }
 
-pub async fn show(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn show(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let status: DaemonStatus = node.client().get_json("/status", &[]).await?;
+    let status: DaemonStatus = node.client().call(routes::STATUS, &[]).await?;
     context.show(&status, || text(&status))
 }
 
@@ -117,15 +117,15 @@ fn text(status: &DaemonStatus) -> String {
     lines.join("\n")
 }
 
-pub async fn shutdown(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn shutdown(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let DaemonStatus { health, .. } = node.client().get_json("/status", &[]).await?;
+    let DaemonStatus { health, .. } = node.client().call(routes::STATUS, &[]).await?;
     let pid = health.process.pid;
     let lock = Path::new(&health.node.repo).join("lock");
     let is_local = is_held_by(&lock, pid);
 
     node.client()
-        .call_kubo("/api/v0/shutdown", &[])
+        .call(routes::SHUTDOWN, &[])
         .await?
         .bytes()
         .await?;

@@ -4,20 +4,22 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, getppid};
 
-use crate::{base::platform, cli::Failure};
+use ipfs_kit_base::platform;
+
+use crate::cli::Failure;
 
 /// Prefix of a demo's folder; no other folder is ever removed.
 const DEMO_PREFIX: &str = "ipfs-kit-demo-";
 
 /// A daemon that ends with its parent process.
-pub struct ThrowAway {
+pub(super) struct ThrowAway {
     parent: Pid,
 }
 
 impl ThrowAway {
     /// Asks for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the
     /// daemon's repo.
-    pub fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
+    pub(super) fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
         platform::terminate_with_parent()
             .map_err(|e| Failure::new(format!("failed to watch the parent process: {e}")))?;
 
@@ -38,7 +40,7 @@ impl ThrowAway {
 
     /// After the daemon has stopped: when the parent is dead, removes the repo and the demo's
     /// folder around it.
-    pub fn clean_up(&self, repo: &Path) {
+    pub(super) fn clean_up(&self, repo: &Path) {
         if getppid() == Some(self.parent) {
             return;
         }

@@ -4,18 +4,15 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::{
-    base::units::plural,
-    cli::{Context, Failure, Need, json_help, output::bytes, reach},
-    http::{
-        Client,
-        rest::tier::{
-            BlockTotal, CheckTiers, MoveContent, RecoverTier, RemoveTier, TierCheck, TierList,
-            TierRecovery, TierStatus,
-        },
-    },
-    tier::{Tier, TierSpec},
+use ipfs_kit_base::units::plural;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::rest::tier::{
+    BlockTotal, CheckTiers, MoveContent, RecoverTier, RemoveTier, TierCheck, TierList,
+    TierRecovery, TierStatus,
 };
+use ipfs_kit_tier::{Tier, TierSpec};
+
+use crate::cli::{Context, Failure, Need, json_help, output::bytes, reach};
 
 /// Keeps pinned content in S3 buckets. With a tier, cold content moves there when the disk passes
 /// storage.gc_watermark, and is read from there as if it were local.
@@ -23,7 +20,7 @@ use crate::{
 #[command(after_help = "Examples:
   ipfs-kit tier ls
   ipfs-kit tier status")]
-pub struct TierArgs {
+pub(crate) struct TierArgs {
     #[command(subcommand)]
     command: TierCommand,
 }
@@ -155,7 +152,7 @@ struct Selection {
     all: bool,
 }
 
-pub async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
     let need = match args.command {
         TierCommand::Add(_) | TierCommand::Recover { .. } => Need::Write,
         TierCommand::Ls | TierCommand::Status { .. } => Need::Read,
@@ -174,7 +171,7 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
     match command {
         TierCommand::Add(args) => add(*args, client, context).await,
         TierCommand::Ls => {
-            let listed: TierList = client.get_json("/api/v1/tiers", &[]).await?;
+            let listed: TierList = client.call(routes::TIERS, &[]).await?;
             for tier in &listed.tiers {
                 warn_if_versioned(tier, context);
             }
@@ -184,14 +181,12 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
         }
         TierCommand::Status { cid } => {
             let query = cid.as_deref().map(|cid| ("arg", cid));
-            let status: TierStatus = client
-                .get_json("/api/v1/tiers/status", query.as_slice())
-                .await?;
+            let status: TierStatus = client.call(routes::TIERS_STATUS, query.as_slice()).await?;
             context.show(&status, || summary(&status))
         }
         TierCommand::Check { read_data } => {
             let request = CheckTiers { read_data };
-            let check = client.post_json("/api/v1/tiers/check", &request).await?;
+            let check = client.post(routes::TIERS_CHECK, &request).await?;
             report_check(&check, context)
         }
         TierCommand::Archive {
@@ -199,7 +194,7 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
             tier,
         } => {
             let moved: BlockTotal = client
-                .post_json("/api/v1/tiers/archive", &MoveContent { cids, all, tier })
+                .post(routes::TIERS_ARCHIVE, &MoveContent { cids, all, tier })
                 .await?;
             context.show(&moved, || {
                 format!("archived {}", amount(moved.blocks, moved.bytes))
@@ -211,7 +206,7 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
                 all,
                 tier: None,
             };
-            let moved: BlockTotal = client.post_json("/api/v1/tiers/restore", &request).await?;
+            let moved: BlockTotal = client.post(routes::TIERS_RESTORE, &request).await?;
 
             warn_of_versioned_tiers(client, context).await;
             context.show(&moved, || {
@@ -220,12 +215,12 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
         }
         TierCommand::Recover { name, from } => {
             let request = RecoverTier { name, from };
-            let recovery = client.post_json("/api/v1/tiers/recover", &request).await?;
+            let recovery = client.post(routes::TIERS_RECOVER, &request).await?;
             report_recovery(&recovery, context)
         }
         TierCommand::Rm { name } => {
             let tier: Tier = client
-                .post_json("/api/v1/tiers/remove", &RemoveTier { name })
+                .post(routes::TIERS_REMOVE, &RemoveTier { name })
                 .await?;
             warn_if_versioned(&tier, context);
             context.show(&tier, || format!("removed {}", tier.spec.name))
@@ -250,16 +245,8 @@ async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Fa
         versioned: false,
     };
 
-    let before: TierList = client.get_json("/api/v1/tiers", &[]).await?;
-    let tier: Tier = client.post_json("/api/v1/tiers", &spec).await?;
-    if spec.has_options_missing_in(&tier.spec) {
-        return Err(Failure::new(
-            "the daemon is an older release, and added the tier without its profile, storage \
-             class, encryption, virtual hosts or proxy; upgrade it and repeat the command, or run \
-             `ipfs-kit tier rm`",
-        ));
-    }
-
+    let before: TierList = client.call(routes::TIERS, &[]).await?;
+    let tier: Tier = client.post(routes::TIERS_ADD, &spec).await?;
     warn_if_versioned(&tier, context);
     context.show(&tier, || format!("added {}", line(&tier)))?;
 
@@ -281,7 +268,7 @@ async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Fa
         );
     }
 
-    let status: TierStatus = client.get_json("/api/v1/tiers/status", &[]).await?;
+    let status: TierStatus = client.call(routes::TIERS_STATUS, &[]).await?;
     for alert in status.alerts.iter().filter(|alert| alert.tier == spec.name) {
         context.note(&format!("warning: {}", alert.message));
     }
@@ -298,7 +285,7 @@ fn percent(text: &str) -> Result<f64, &'static str> {
 /// Warns about buckets with versioning, after a command that deletes objects. A failure to list the
 /// tiers is ignored.
 pub(super) async fn warn_of_versioned_tiers(client: &Client, context: &Context) {
-    if let Ok(TierList { tiers }) = client.get_json("/api/v1/tiers", &[]).await {
+    if let Ok(TierList { tiers }) = client.call(routes::TIERS, &[]).await {
         for tier in &tiers {
             warn_if_versioned(tier, context);
         }
@@ -396,6 +383,10 @@ fn report_check(check: &TierCheck, context: &Context) -> Result<(), Failure> {
 }
 
 fn report_recovery(recovery: &TierRecovery, context: &Context) -> Result<(), Failure> {
+    for warning in &recovery.warnings {
+        context.note(warning);
+    }
+
     let mut lines = vec![format!(
         "recovered {} and {} from {}",
         plural(recovery.pins, "pin"),
@@ -408,10 +399,6 @@ fn report_recovery(recovery: &TierRecovery, context: &Context) -> Result<(), Fai
             .iter()
             .map(|pin| pin.describe("incomplete")),
     );
-    // Earlier releases name only the roots.
-    for cid in recovery.incomplete.iter().skip(recovery.missing.len()) {
-        lines.push(format!("incomplete {cid}"));
-    }
     for reason in &recovery.damaged {
         lines.push(format!("skipped: {reason}"));
     }

@@ -11,20 +11,20 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    config::{
-        address::{self, ApiTarget},
-        repo,
-    },
+use ipfs_kit_client::routes;
+use ipfs_kit_config::{
+    address::{self, ApiTarget},
+    repo,
 };
+
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Prints the address of the daemon's dashboard. In a terminal it also opens it, with $BROWSER or
 /// the desktop's browser.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<UiOutput>("Examples:
   ipfs-kit ui"))]
-pub struct UiArgs {}
+pub(crate) struct UiArgs {}
 
 #[derive(Serialize, JsonSchema)]
 struct UiOutput {
@@ -32,10 +32,10 @@ struct UiOutput {
     url: String,
 }
 
-pub async fn run(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     // This route needs no token; the dashboard asks for one itself.
-    node.client().get_bytes("/health").await?;
+    node.client().call(routes::HEALTH, &[]).await?;
 
     let api = match reach::named_api(context) {
         Some(api) => api,

@@ -11,7 +11,7 @@ use crate::cli::{Context, Failure, json_help};
 #[command(after_help = json_help::<VersionOutput>("Examples:
   ipfs-kit version
   ipfs-kit version -n      only the number"))]
-pub struct VersionArgs {
+pub(crate) struct VersionArgs {
     /// Print only the version number
     #[arg(short, long)]
     pub number: bool,
@@ -27,10 +27,10 @@ struct VersionOutput {
     system: String,
 }
 
-pub async fn run(args: VersionArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: VersionArgs, context: &Context) -> Result<(), Failure> {
     let output = VersionOutput {
         version: env!("CARGO_PKG_VERSION"),
-        agent_version: crate::config::agent_version(),
+        agent_version: ipfs_kit_config::agent_version(),
         system: format!("{}/{}", std::env::consts::ARCH, std::env::consts::OS),
     };
     context.show(&output, || {

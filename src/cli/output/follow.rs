@@ -13,7 +13,7 @@ use crate::cli::{args::Format, output};
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
-pub struct FollowArgs {
+pub(crate) struct FollowArgs {
     /// Exit after this many items; fail if --timeout elapses first
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -22,7 +22,7 @@ pub struct FollowArgs {
 impl FollowArgs {
     /// Opens a stream and calls `print_next` on it, until `--count` is reached or `--timeout`
     /// elapses.
-    pub async fn follow<S>(
+    pub(crate) async fn follow<S>(
         &self,
         context: &Context,
         open: impl Future<Output = Result<S, Failure>>,
@@ -55,7 +55,7 @@ impl FollowArgs {
 }
 
 /// As [`Context::show`]; in YAML each item is a document.
-pub fn show<T: Serialize + JsonSchema>(
+pub(crate) fn show<T: Serialize + JsonSchema>(
     context: &Context,
     item: &T,
     text: impl FnOnce() -> String,

@@ -1,12 +1,12 @@
 //! Output of commands: results to standard output, the rest to standard error.
 
-pub mod follow;
-pub mod part_file;
-pub mod printable;
-pub mod progress;
-pub mod shape;
+pub(super) mod follow;
+pub(super) mod part_file;
+pub(super) mod printable;
+pub(super) mod progress;
+pub(super) mod shape;
 mod sources;
-pub mod waiting;
+pub(super) mod waiting;
 
 use std::{
     borrow::Cow,
@@ -22,18 +22,16 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
+use ipfs_kit_base::{HasKind, cid, dag::cids::CidText};
+use ipfs_kit_client::Reply;
+use ipfs_kit_config::{Config, ConfigError, DEFAULT_TIMEOUT, Settings};
+
 use self::{shape::Table, sources::Sources};
 use super::args::{Common, Format};
-use crate::{
-    base::{HasKind, cid},
-    config::{Config, ConfigError, DEFAULT_TIMEOUT, Settings},
-    dag::cids::CidText,
-    http::client::Reply,
-};
 
 /// Why a command ends with an exit code that is not 0.
 #[derive(Debug)]
-pub enum Failure {
+pub(super) enum Failure {
     /// An error message that `main` prints.
     Message(String),
     /// The error was printed already.
@@ -44,12 +42,12 @@ pub enum Failure {
 
 impl Failure {
     /// A failure with its error message.
-    pub fn new(text: impl Into<String>) -> Self {
+    pub(super) fn new(text: impl Into<String>) -> Self {
         Failure::Message(text.into())
     }
 
     /// The message that is still to be printed.
-    pub fn text(&self) -> Option<&str> {
+    pub(super) fn text(&self) -> Option<&str> {
         match self {
             Failure::Message(text) => Some(text),
             Failure::Silent => None,
@@ -58,7 +56,7 @@ impl Failure {
     }
 
     /// The exit code.
-    pub fn code(&self) -> ExitCode {
+    pub(super) fn code(&self) -> ExitCode {
         ExitCode::FAILURE
     }
 }
@@ -70,7 +68,7 @@ impl<E: HasKind> From<E> for Failure {
 }
 
 /// The global options and the settings, for every command.
-pub struct Context {
+pub(super) struct Context {
     /// The global options.
     pub common: Common,
     sources: Sources,
@@ -79,7 +77,7 @@ pub struct Context {
 
 impl Context {
     /// The context of a command with these global options.
-    pub fn new(common: Common) -> Self {
+    pub(super) fn new(common: Common) -> Self {
         Context {
             common,
             sources: Sources::Discovered,
@@ -88,7 +86,7 @@ impl Context {
     }
 
     /// The same context with other settings.
-    pub fn with_settings(&self, settings: Settings) -> Self {
+    pub(super) fn with_settings(&self, settings: Settings) -> Self {
         Context {
             common: self.common.clone(),
             sources: self.sources.clone(),
@@ -97,7 +95,7 @@ impl Context {
     }
 
     /// The settings from the file, the environment and the global options; read once.
-    pub fn settings(&self) -> Result<&Settings, ConfigError> {
+    pub(super) fn settings(&self) -> Result<&Settings, ConfigError> {
         self.settings
             .get_or_init(|| self.load_settings())
             .as_ref()
@@ -105,13 +103,13 @@ impl Context {
     }
 
     /// The settings of the repo.
-    pub fn config(&self) -> Result<Config, ConfigError> {
+    pub(super) fn config(&self) -> Result<Config, ConfigError> {
         self.settings()?.config(self.repo()?)
     }
 
     /// The timeout from `--timeout`, else from the settings; `None` means no limit. Invalid
     /// settings give the default here, and are reported by [`Context::settings`].
-    pub fn timeout(&self) -> Option<Duration> {
+    pub(super) fn timeout(&self) -> Option<Duration> {
         let configured = || {
             self.settings()
                 .and_then(|settings| settings.config(""))
@@ -124,7 +122,7 @@ impl Context {
     }
 
     /// The timeout from `--timeout`, else `default`; `None` means no limit.
-    pub fn timeout_or(&self, default: Option<Duration>) -> Option<Duration> {
+    pub(super) fn timeout_or(&self, default: Option<Duration>) -> Option<Duration> {
         match self.common.timeout {
             Some(Duration::ZERO) => None,
             Some(limit) => Some(limit),
@@ -133,7 +131,7 @@ impl Context {
     }
 
     /// Converts CIDs to the multibase of `--cid-base`.
-    pub fn cids(&self, cids: &[String]) -> Result<Vec<String>, Failure> {
+    pub(super) fn cids(&self, cids: &[String]) -> Result<Vec<String>, Failure> {
         let Some(base) = &self.common.cid_base else {
             return Ok(cids.to_vec());
         };
@@ -144,7 +142,7 @@ impl Context {
     }
 
     /// Converts one CID in place, see [`Context::cids`].
-    pub fn rebase(&self, cid: &mut String) -> Result<(), Failure> {
+    pub(super) fn rebase(&self, cid: &mut String) -> Result<(), Failure> {
         if self.common.cid_base.is_some() {
             *cid = self.cids(std::slice::from_ref(cid))?.remove(0);
         }
@@ -153,7 +151,7 @@ impl Context {
 
     /// Prints a command's output in the format of `--format`. `text` is its text form, a method of
     /// the output type.
-    pub fn show<T: Serialize + JsonSchema>(
+    pub(super) fn show<T: Serialize + JsonSchema>(
         &self,
         output: &T,
         text: impl FnOnce() -> String,
@@ -182,25 +180,25 @@ impl Context {
     }
 
     /// Whether to show progress: standard error is a terminal.
-    pub fn shows_progress(&self) -> bool {
+    pub(super) fn shows_progress(&self) -> bool {
         !self.common.quiet && std::io::stderr().is_terminal()
     }
 
     /// Whether a list in the text form gets a line of headings. A pipe gets none, because scripts
     /// read every line as an item.
-    pub fn shows_headings(&self) -> bool {
+    pub(super) fn shows_headings(&self) -> bool {
         !self.common.quiet && std::io::stdout().is_terminal()
     }
 
     /// Prints a note when one of these files is `-` and standard input is a terminal.
-    pub fn note_stdin(&self, files: &[PathBuf]) {
+    pub(super) fn note_stdin(&self, files: &[PathBuf]) {
         if files.iter().any(|file| file.as_os_str() == "-") && std::io::stdin().is_terminal() {
             self.note("reading standard input; Ctrl-D ends it");
         }
     }
 
     /// Prints a remark to standard error.
-    pub fn note(&self, text: &str) {
+    pub(super) fn note(&self, text: &str) {
         if !self.common.quiet {
             write_stderr(&format!("{text}\n"));
         }
@@ -211,14 +209,14 @@ impl Context {
 const LIST_BUFFER_BYTES: usize = 32 * 1024;
 
 /// An item of a [`Listing`].
-pub trait Item: Serialize + JsonSchema {
+pub(super) trait Item: Serialize + JsonSchema {
     /// The JSON key of the list.
     const LIST: &'static str;
 }
 
 /// The output of a command that lists items, printed as they are found: one object with the list
 /// under [`Item::LIST`], or a line for each item.
-pub struct Listing<T> {
+pub(super) struct Listing<T> {
     format: Format,
     out: Vec<u8>,
     has_items: bool,
@@ -244,7 +242,7 @@ impl<T: Item> JsonSchema for Listing<T> {
 
 impl<T: Item> Listing<T> {
     /// An empty list.
-    pub fn new(context: &Context) -> Self {
+    pub(super) fn new(context: &Context) -> Self {
         Listing {
             format: context.common.format,
             out: Vec::new(),
@@ -256,7 +254,7 @@ impl<T: Item> Listing<T> {
     }
 
     /// An empty list of events, each of which is written at once, also into a pipe.
-    pub fn live(context: &Context) -> Self {
+    pub(super) fn live(context: &Context) -> Self {
         Listing {
             is_unbuffered: true,
             ..Self::new(context)
@@ -264,7 +262,7 @@ impl<T: Item> Listing<T> {
     }
 
     /// Prints the next item; `text` is its text form.
-    pub fn item(&mut self, json: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+    pub(super) fn item(&mut self, json: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         match self.format {
             Format::Json => {
                 let prefix = if self.has_items {
@@ -304,14 +302,14 @@ impl<T: Item> Listing<T> {
     }
 
     /// A line between the items of the text form.
-    pub fn remark(&mut self, text: &str) {
+    pub(super) fn remark(&mut self, text: &str) {
         if self.format == Format::Text {
             self.out.extend_from_slice(text.as_bytes());
         }
     }
 
     /// Ends the list and writes the rest of it.
-    pub fn end(mut self) -> Result<(), Failure> {
+    pub(super) fn end(mut self) -> Result<(), Failure> {
         let end = match (self.format, self.has_items) {
             (Format::Json, true) => "]}\n".to_owned(),
             (Format::Json, false) => format!("{{\"{}\":[]}}\n", T::LIST),
@@ -331,18 +329,18 @@ impl<T: Item> Listing<T> {
 }
 
 /// Writes to standard error, and ignores a closed pipe.
-pub fn write_stderr(text: &str) {
+pub(super) fn write_stderr(text: &str) {
     waiting::hide();
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }
 
 /// Warns that a command does less than it was asked to. Unlike a note, this ignores `--quiet`.
-pub fn warn(text: &str) {
+pub(super) fn warn(text: &str) {
     write_stderr(&format!("warning: {text}\n"));
 }
 
 /// Writes a piece of a result.
-pub fn write(bytes: &[u8]) -> Result<(), Failure> {
+pub(super) fn write(bytes: &[u8]) -> Result<(), Failure> {
     waiting::data_arrived();
     std::io::stdout()
         .lock()
@@ -351,7 +349,7 @@ pub fn write(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Flushes standard output.
-pub fn flush() -> Result<(), Failure> {
+pub(super) fn flush() -> Result<(), Failure> {
     std::io::stdout()
         .lock()
         .flush()
@@ -367,7 +365,7 @@ fn stdout_failed(error: &std::io::Error) -> Failure {
 }
 
 /// Copies a reply to standard output while it arrives; `progress` gets the number of bytes so far.
-pub async fn copy(reply: &mut Reply, mut progress: impl FnMut(u64)) -> Result<(), Failure> {
+pub(super) async fn copy(reply: &mut Reply, mut progress: impl FnMut(u64)) -> Result<(), Failure> {
     let mut done = 0;
     while let Some(piece) = reply.next().await? {
         write(&piece)?;
@@ -378,17 +376,17 @@ pub async fn copy(reply: &mut Reply, mut progress: impl FnMut(u64)) -> Result<()
 }
 
 /// Formats each item with `line`, and joins the results with newlines.
-pub fn lines<T>(items: &[T], line: impl FnMut(&T) -> String) -> String {
+pub(super) fn lines<T>(items: &[T], line: impl FnMut(&T) -> String) -> String {
     items.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// A number of bytes with a unit, such as `1.2 MiB`.
-pub fn bytes(n: u64) -> String {
-    crate::base::units::format_size(n)
+pub(super) fn bytes(n: u64) -> String {
+    ipfs_kit_base::units::format_size(n)
 }
 
 /// The filter in `RUST_LOG`, unless that is unset, empty or invalid.
-pub fn filter_of_environment() -> Option<EnvFilter> {
+pub(super) fn filter_of_environment() -> Option<EnvFilter> {
     let filter = std::env::var("RUST_LOG").ok()?;
     if filter.is_empty() {
         return None;
@@ -396,10 +394,10 @@ pub fn filter_of_environment() -> Option<EnvFilter> {
     EnvFilter::try_new(filter).ok()
 }
 
-/// Sends a command's log to standard error; `RUST_LOG` replaces `filter`.
-pub fn log(filter: &str) {
+/// Sends a command's log to standard error.
+pub(super) fn log(filter: EnvFilter) {
     let _ = tracing_subscriber::fmt()
-        .with_env_filter(filter_of_environment().unwrap_or_else(|| EnvFilter::new(filter)))
+        .with_env_filter(filter)
         .with_writer(std::io::stderr)
         // Otherwise it panics when standard error is closed.
         .log_internal_errors(false)

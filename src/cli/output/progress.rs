@@ -11,18 +11,21 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
+use ipfs_kit_base::time;
+use ipfs_kit_client::Client;
+
 use super::{Context, bytes, waiting};
-use crate::{base::time, cli::output, http::Client};
+use crate::cli::output;
 
 /// The minimum time between two progress lines or JSON events.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// All progress lines on the terminal.
-pub static SCREEN: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+pub(crate) static SCREEN: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
 
 /// The values of `--progress`.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProgressMode {
+pub(crate) enum ProgressMode {
     /// On a terminal.
     #[value(name = "true", alias = "1")]
     Yes,
@@ -35,7 +38,7 @@ pub enum ProgressMode {
 
 /// The option `--progress`.
 #[derive(Args, Debug, Clone, Copy, Default)]
-pub struct ProgressArg {
+pub(crate) struct ProgressArg {
     /// Show progress on standard error; json prints one object per line, twice a second [default:
     /// on a terminal]
     #[arg(
@@ -85,14 +88,19 @@ struct State {
 }
 
 /// The progress of one command; its line is removed when it is dropped.
-pub struct Progress {
+pub(crate) struct Progress {
     state: Option<Mutex<State>>,
 }
 
 impl Progress {
     /// The progress of `total` items, labelled with a `verb` such as `added`. By default it is
     /// shown on a terminal.
-    pub fn new(context: &Context, flag: ProgressArg, verb: &'static str, total: usize) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        flag: ProgressArg,
+        verb: &'static str,
+        total: usize,
+    ) -> Self {
         let display = match flag.progress {
             Some(ProgressMode::No) => None,
             Some(ProgressMode::Json) => Some(Display::Json),
@@ -123,7 +131,7 @@ impl Progress {
     }
 
     /// Gives JSON events their own verb, for a value that scripts rely on.
-    pub fn with_json_verb(self, verb: &'static str) -> Self {
+    pub(crate) fn with_json_verb(self, verb: &'static str) -> Self {
         if let Some(mut state) = self.state() {
             state.json_verb = verb;
         }
@@ -131,12 +139,12 @@ impl Progress {
     }
 
     /// Whether anything is shown.
-    pub fn shown(&self) -> bool {
+    pub(crate) fn shown(&self) -> bool {
         self.state.is_some()
     }
 
     /// The callback for the bytes of one item.
-    pub fn of(&self, number: usize) -> impl FnMut(u64) + Send + '_ {
+    pub(crate) fn of(&self, number: usize) -> impl FnMut(u64) + Send + '_ {
         move |done| {
             self.update(|state| {
                 if let Some(slot) = state.bytes.get_mut(number) {
@@ -147,12 +155,12 @@ impl Progress {
     }
 
     /// Reports the bytes so far, for a command with one counter.
-    pub fn bytes(&self, done: u64) {
+    pub(crate) fn bytes(&self, done: u64) {
         self.of(0)(done);
     }
 
     /// Reports the blocks so far, and their bytes.
-    pub fn blocks(&self, blocks: u64, done: u64) {
+    pub(crate) fn blocks(&self, blocks: u64, done: u64) {
         self.update(|state| {
             state.blocks = Some(blocks);
             state.bytes[0] = done;
@@ -160,7 +168,7 @@ impl Progress {
     }
 
     /// Reports the copies of uploaded content that the cluster has made so far.
-    pub fn copies(&self, complete: usize, target: u32) {
+    pub(crate) fn copies(&self, complete: usize, target: u32) {
         self.update(|state| {
             state.copies = Some((complete, target));
             if let Display::Bar(bar) = &state.display {
@@ -171,7 +179,7 @@ impl Progress {
     }
 
     /// Reports that an item has succeeded or failed.
-    pub fn item_done(&self, ok: bool) {
+    pub(crate) fn item_done(&self, ok: bool) {
         self.update(|state| {
             state.completed += 1;
             state.failed += usize::from(!ok);
@@ -179,7 +187,7 @@ impl Progress {
     }
 
     /// Sets the total number of bytes, from which the time left is estimated.
-    pub fn expect(&self, total: u64) {
+    pub(crate) fn expect(&self, total: u64) {
         self.update(|state| {
             state.total_bytes = Some(total);
             if let Display::Bar(bar) = &state.display {
@@ -192,7 +200,7 @@ impl Progress {
     }
 
     /// Awaits `work`; meanwhile `counting` finds the total number of bytes.
-    pub async fn while_counting<T>(
+    pub(crate) async fn while_counting<T>(
         &self,
         work: impl Future<Output = T>,
         counting: impl Future<Output = Option<u64>>,
@@ -236,7 +244,7 @@ impl Drop for Progress {
 }
 
 /// The cumulative size of these paths; `None` when that of a DAG is unknown.
-pub async fn expected(client: &Client, paths: &[String]) -> Option<u64> {
+pub(crate) async fn expected(client: &Client, paths: &[String]) -> Option<u64> {
     let mut sum = 0u64;
     for path in paths {
         // The command itself reports errors of a path.

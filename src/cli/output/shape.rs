@@ -14,12 +14,12 @@ const BUFFERED_ROWS: usize = 1000;
 const MAX_COLUMN_WIDTH: usize = 200;
 
 /// A value as YAML.
-pub fn yaml(value: &dyn Serialize) -> String {
+pub(crate) fn yaml(value: &dyn Serialize) -> String {
     serde_saphyr::to_string(&value).expect("plain data becomes YAML")
 }
 
 /// One item of a list below a key, as YAML.
-pub fn yaml_item(value: &dyn Serialize) -> String {
+pub(crate) fn yaml_item(value: &dyn Serialize) -> String {
     let mut out = String::new();
     for (number, line) in yaml(value).lines().enumerate() {
         out.push_str(match (number, line.is_empty()) {
@@ -35,7 +35,7 @@ pub fn yaml_item(value: &dyn Serialize) -> String {
 
 /// A value as text in columns: the objects of a list below a line of their keys, other values
 /// beside their keys.
-pub fn table(value: &dyn Serialize) -> String {
+pub(crate) fn table(value: &dyn Serialize) -> String {
     table_of(serde_json::to_value(value).expect("plain data becomes JSON"))
 }
 
@@ -114,7 +114,7 @@ fn cell(value: &Value) -> String {
 
 /// Aligned rows with the same keys. At most [`BUFFERED_ROWS`] rows are in memory.
 #[derive(Default)]
-pub struct Table {
+pub(crate) struct Table {
     columns: Vec<String>,
     /// The cells of each buffered row: the text, and whether it is a number or null.
     buffered: Vec<Vec<(String, bool)>>,
@@ -124,7 +124,7 @@ pub struct Table {
 
 impl Table {
     /// Adds a row and returns the text that is ready to print.
-    pub fn row(&mut self, row: &Map<String, Value>) -> String {
+    pub(crate) fn row(&mut self, row: &Map<String, Value>) -> String {
         if self.columns.is_empty() {
             self.columns = row.keys().cloned().collect();
         }
@@ -152,7 +152,7 @@ impl Table {
     }
 
     /// Returns the buffered rows.
-    pub fn end(&mut self) -> String {
+    pub(crate) fn end(&mut self) -> String {
         if self.layout.is_some() || self.columns.is_empty() {
             return String::new();
         }

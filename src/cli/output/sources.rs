@@ -6,14 +6,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::Context;
-use crate::config::{
+use ipfs_kit_config::{
     ConfigError, Settings,
     launch::Launch,
     repo, service,
     settings::{SYSTEM_FOLDER, Search},
     value::Value,
 };
+
+use super::Context;
 
 /// Where a command's settings come from.
 #[derive(Clone)]
@@ -29,7 +30,7 @@ pub(super) enum Sources {
 impl Context {
     /// The context of a command that sets up a node, and so must not depend on an earlier daemon or
     /// the service.
-    pub fn standalone(&self) -> Context {
+    pub(crate) fn standalone(&self) -> Context {
         Context {
             sources: Sources::Own,
             ..Context::new(self.common.clone())
@@ -38,7 +39,7 @@ impl Context {
 
     /// The context with the settings that the repo's daemon reads, unless `--config` names another
     /// file.
-    pub fn of_daemon(&self) -> Result<Context, ConfigError> {
+    pub(crate) fn of_daemon(&self) -> Result<Context, ConfigError> {
         let mut context = Context::new(self.common.clone());
         let own = self.own_search();
 
@@ -46,6 +47,7 @@ impl Context {
         if self.may_use_service()
             && Path::new(service::FILE).exists()
             && own.first_existing().is_none()
+            && own.working_file().is_none()
         {
             context.common.repo = Some(service::REPO.into());
         }
@@ -63,7 +65,13 @@ impl Context {
             }
         } else if let Some(launch) = Launch::load(&repo)? {
             let search = launch.search()?;
-            if let Some(unread) = own.first_existing().filter(|file| !launch.reads(file)) {
+            let in_folder = own
+                .working_file()
+                .filter(|file| !launch.reads_in_part(file));
+            let unread = in_folder
+                .or(own.first_existing())
+                .filter(|file| !launch.reads(file));
+            if let Some(unread) = unread {
                 self.note(&format!(
                     "note: the daemon does not read {}; pass `--config` to use that file",
                     unread.display()
@@ -83,7 +91,7 @@ impl Context {
     }
 
     /// The repo's folder.
-    pub fn repo(&self) -> Result<PathBuf, ConfigError> {
+    pub(crate) fn repo(&self) -> Result<PathBuf, ConfigError> {
         if service::has_run() && self.may_use_service() {
             Ok(service::REPO.into())
         } else {
@@ -100,7 +108,7 @@ impl Context {
     }
 
     /// Whether `--repo` or its variable names the repo.
-    pub fn has_explicit_repo(&self) -> bool {
+    pub(crate) fn has_explicit_repo(&self) -> bool {
         repo::folder(
             self.common.repo.clone(),
             std::env::var_os(repo::REPO_VARIABLE),
@@ -116,7 +124,7 @@ impl Context {
     }
 
     /// Points to the system service, if there is one and this command defaults to another repo.
-    pub fn note_service(&self) {
+    pub(crate) fn note_service(&self) {
         if service::has_run()
             && !self.has_explicit_repo()
             && !self
@@ -131,7 +139,7 @@ impl Context {
     }
 
     /// Where settings files are looked for.
-    pub fn search(&self) -> Search {
+    pub(crate) fn search(&self) -> Search {
         let own = self.own_search();
         match &self.sources {
             Sources::Daemon(_, search) => search.clone(),
@@ -160,7 +168,7 @@ impl Context {
     }
 
     /// Reads the settings from the file, the environment and the global options.
-    pub fn load_settings(&self) -> Result<Settings, ConfigError> {
+    pub(crate) fn load_settings(&self) -> Result<Settings, ConfigError> {
         let mut settings = match self.launch() {
             Some(launch) => launch.settings(&self.search())?,
             None => Settings::load(&self.search(), &|name| std::env::var(name).ok())?,
@@ -176,13 +184,9 @@ impl Context {
     }
 }
 
-/// The daemon's `--config` file, if it is readable and the working folder has no settings file.
+/// The daemon's `--config` file, if it is readable.
 fn daemon_file(own: &Search) -> Option<PathBuf> {
     let launch = Launch::load(own.repo.as_ref()?).ok()??;
     let file = launch.search().ok()?.named?;
-
-    let has_own = own
-        .first_existing()
-        .is_some_and(|found| found.parent() == Some(own.here.as_path()));
-    (!has_own && file.is_file() && File::open(&file).is_ok()).then_some(file)
+    (file.is_file() && File::open(&file).is_ok()).then_some(file)
 }

@@ -8,16 +8,13 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::{Mutex, MutexGuard};
 
+use ipfs_kit_base::{Tasks, random, time, units::plural};
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_ipfs::exchange::ExchangeError;
+use ipfs_kit_server::http::rest::waits::{WaitReply, WaitsReply};
+
 use super::{Context, bytes, progress::SCREEN, write_stderr};
-use crate::{
-    base::{Tasks, random, time, units::plural},
-    cli::reach::named_api,
-    exchange::ExchangeError,
-    http::{
-        Client, ClientError,
-        rest::waits::{WaitReply, WaitsReply},
-    },
-};
+use crate::cli::reach::named_api;
 
 const FIRST_POLL_DELAY: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,14 +40,14 @@ fn lines() -> MutexGuard<'static, Lines> {
 }
 
 /// Records that data has arrived, and removes the lines because it may be printed next.
-pub fn data_arrived() {
+pub(crate) fn data_arrived() {
     let mut lines = lines();
     lines.last_data = Some(time::now());
     lines.show(None);
 }
 
 /// Removes the lines before something else is printed.
-pub fn hide() {
+pub(crate) fn hide() {
     lines().show(None);
 }
 
@@ -81,14 +78,14 @@ impl Lines {
 }
 
 /// Polls the node until it is dropped.
-pub struct Watch {
+pub(crate) struct Watch {
     tasks: Tasks,
 }
 
 impl Watch {
     /// Starts polling if standard error is a terminal, or the daemon is the repo's own. The
     /// returned client tags its requests, so that only their waits are shown.
-    pub fn begin(context: &Context, client: Client) -> (Client, Option<Watch>) {
+    pub(crate) fn begin(context: &Context, client: Client) -> (Client, Option<Watch>) {
         let shows_note = !context.common.quiet && named_api(context).is_none();
         if !context.shows_progress() && !shows_note {
             return (client, None);
@@ -124,7 +121,6 @@ async fn watch(client: Client) {
         let reply = match client.waits().await {
             Ok(reply) => reply,
             Err(ClientError::Timeout { .. }) => continue,
-            // An older node has no such route.
             Err(_) => return,
         };
 

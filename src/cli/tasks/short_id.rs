@@ -4,7 +4,13 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use crate::{cli::Failure, http::Client};
+use ipfs_kit_client::{
+    Client,
+    route::{Json, Query, Route},
+    routes,
+};
+
+use crate::cli::Failure;
 
 /// A shorter text is more likely a mistake than a prefix.
 const MIN_CHARS: usize = 4;
@@ -15,11 +21,11 @@ const CERTAIN_CHARS: usize = 12;
 const SHOWN_MATCHES: usize = 5;
 
 /// A kind of ID, and where such IDs are listed.
-pub struct Ids {
+pub(super) struct Ids {
     noun: &'static str,
     /// The length of a whole ID.
     chars: usize,
-    route: &'static str,
+    route: Route<Query, Json<Page>>,
     /// The parameter that selects each list.
     lists: &'static [(&'static str, &'static str)],
     /// The search leaves a list after this many records.
@@ -28,20 +34,20 @@ pub struct Ids {
     command: &'static str,
 }
 
-pub const JOBS: Ids = Ids {
+pub(super) const JOBS: Ids = Ids {
     noun: "job",
     chars: 16,
-    route: "/api/v1/jobs",
+    route: routes::JOBS.read_as(),
     lists: &[("foreground", "true")],
     // More than a cluster keeps.
     max_records: 25_000,
     command: "ipfs-kit job ls",
 };
 
-pub const TASKS: Ids = Ids {
+pub(super) const TASKS: Ids = Ids {
     noun: "task",
     chars: 53,
-    route: "/api/v1/tasks",
+    route: routes::TASKS.read_as(),
     // In the order of a task's life, so that one that advances during the search is not missed.
     lists: &[
         ("state", "pending"),
@@ -76,7 +82,7 @@ struct Matches {
 
 impl Ids {
     /// The whole ID that begins with `text`. A whole ID costs no request.
-    pub async fn expand(&self, client: &Client, text: &str) -> Result<String, Failure> {
+    pub(super) async fn expand(&self, client: &Client, text: &str) -> Result<String, Failure> {
         let Ids { noun, command, .. } = self;
         if text.len() >= self.chars {
             return Ok(text.to_owned());
@@ -127,7 +133,7 @@ impl Ids {
             loop {
                 let mut query = vec![list];
                 query.extend(after.as_deref().map(|after| ("after", after)));
-                let page: Page = client.get_json(self.route, &query).await?;
+                let page: Page = client.call(self.route, &query).await?;
 
                 records += page.records.len();
                 let ids = page.records.into_iter().map(|record| record.id);

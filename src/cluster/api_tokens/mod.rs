@@ -8,6 +8,8 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Kind, random};
+
 use super::{
     link::{LOG_TIMEOUT, Link},
     model::{ClusterError, refused},
@@ -16,7 +18,6 @@ use super::{
         rows::{Table, Write},
     },
 };
-use crate::base::{Kind, random};
 
 const MAX_TOKENS: usize = 1_000;
 /// How often a change is attempted while concurrent changes of other masters come first.
@@ -70,7 +71,7 @@ impl Table for Imported {
 }
 
 /// The tokens in the state of a backup.
-pub(super) fn saved_tokens(
+pub fn saved_tokens(
     state: &StateReader<impl StateRead>,
 ) -> Result<Vec<ApiTokenRecord>, StateError> {
     let rows = state.rows(&Records::path(""), "", usize::MAX)?;
@@ -78,7 +79,7 @@ pub(super) fn saved_tokens(
 }
 
 /// The handle of the tables. Any member reads them; only masters change them.
-pub struct ApiTokens(pub(super) Arc<Link>);
+pub struct ApiTokens(pub Arc<Link>);
 
 impl ApiTokens {
     /// The tokens' version, which differs after every change; `None` before the first.

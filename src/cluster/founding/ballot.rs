@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::PeerId;
+use ipfs_kit_base::PeerId;
 
 /// A candidate's offer to found the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,10 +23,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use ipfs_kit_base::{Kind, Multiaddr, PeerId, Role, cbor};
+use ipfs_kit_net::Net;
+
 use super::local::member_file;
 use super::model::{ClusterError, refused, secret::Secret, timing::Timing};
-use crate::base::{Kind, Multiaddr, PeerId, Role, cbor};
-use crate::net::Net;
 use ballot::Ballot;
 
 /// The size limit of the secret file and of the saved vote.
@@ -51,7 +52,7 @@ pub struct FoundingOptions {
 }
 
 /// As [`FoundingOptions::secrets`].
-pub(super) fn secrets_in(file: Option<&Path>) -> Result<Vec<Secret>, ClusterError> {
+pub fn secrets_in(file: Option<&Path>) -> Result<Vec<Secret>, ClusterError> {
     let Some(path) = file else {
         return Ok(Vec::new());
     };

@@ -7,16 +7,17 @@ use std::{
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 
+use ipfs_kit_base::{Multiaddr, PeerId, Role};
+use ipfs_kit_net::{NetError, resolve_host};
+
 use super::{
     Founding,
     ballot::{Ballot, Candidate, View},
     wire::Answer,
 };
-use crate::base::{Multiaddr, PeerId, Role};
-use crate::cluster::link::{Link, member_messages::Outsider};
-use crate::cluster::membership::meeting::{Dialled, address_of};
-use crate::cluster::model::{ClusterError, Token, secret::Secret};
-use crate::net::{NetError, resolve_host};
+use crate::link::{Link, member_messages::Outsider};
+use crate::membership::meeting::{Dialled, address_of};
+use crate::model::{ClusterError, Token, secret::Secret};
 
 /// The timeout for dialling an address and getting its answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);

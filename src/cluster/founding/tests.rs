@@ -3,8 +3,9 @@
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 
+use ipfs_kit_base::PeerId;
+
 use super::ballot::{Ballot, Candidate, Decision, View};
-use crate::base::PeerId;
 
 enum Process {
     Off,

@@ -8,18 +8,19 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteArray, ByteBuf};
 use tokio_stream::wrappers::ReceiverStream;
 
+use ipfs_kit_base::{Kind, PeerId, Role, frame, random};
+use ipfs_kit_net::{Class, Inbound, NetError};
+
 use super::{Founding, Stage, ballot::Ballot};
-use crate::base::{Kind, PeerId, Role, frame, random};
-use crate::cluster::link::{
+use crate::link::{
     Link, RpcRequest,
     member_messages::{MembersRequest, Outsider},
 };
-use crate::cluster::local::peer_limits::PeerLimits;
-use crate::cluster::model::{
+use crate::local::peer_limits::PeerLimits;
+use crate::model::{
     ClusterError, Token, refused,
     secret::{MAX_SECRETS, Secret},
 };
-use crate::net::{Class, Inbound, NetError};
 
 const PROTOCOL: &str = "/ipfs-kit/founding/1.0.0";
 const MAX_MESSAGE_BYTES: usize = 2048;

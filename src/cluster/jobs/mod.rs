@@ -1,5 +1,5 @@
 //! The cluster's part of detached jobs: their replicated table, and the inbox that forwards
-//! members' calls to `crate::jobs`, which runs the jobs on the leader.
+//! members' calls to `ipfs_kit_jobs`, which runs the jobs on the leader.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

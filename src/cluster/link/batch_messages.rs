@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::model::{
+use crate::model::{
     ReceiptBody, TaskId, TaskSpec, batch::Batch, cluster_error::WireError, progress::Progress,
 };
 
@@ -21,14 +21,14 @@ pub enum BatchRequest {
 
 impl BatchRequest {
     /// The number of tasks in the request.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         match self {
             BatchRequest::Submit(specs) | BatchRequest::Run { specs, .. } => specs.len(),
             BatchRequest::Wait { tasks, .. } => tasks.len(),
         }
     }
 
-    pub(crate) fn wait_ms(&self) -> Option<u32> {
+    pub fn wait_ms(&self) -> Option<u32> {
         match self {
             BatchRequest::Submit(_) => None,
             BatchRequest::Run { wait_ms, .. } | BatchRequest::Wait { wait_ms, .. } => {

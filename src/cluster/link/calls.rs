@@ -8,24 +8,25 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::{
-    Link, Response, RpcRequest, RpcResponse, elections::report_overdue, pipeline, rpc::Call,
-    server, single_call,
-};
-use crate::base::{
+use ipfs_kit_base::{
     HasKind, Kind, NodeId, OrderBy, PeerId, random,
     retry::{self, Retry},
     time,
 };
-use crate::cluster::model::ClusterError;
-use crate::cluster::raft::{ProposeError, RaftStatus};
-use crate::cluster::state::{Command, FEATURE_LEVEL, Reply, Request};
-use crate::net::NetError;
+use ipfs_kit_net::NetError;
+
+use super::{
+    Link, Response, RpcRequest, RpcResponse, elections::report_overdue, pipeline, rpc::Call,
+    server, single_call,
+};
+use crate::model::ClusterError;
+use crate::raft::{ProposeError, RaftStatus};
+use crate::state::{Command, FEATURE_LEVEL, Reply, Request};
 
 /// The timeout of a call to one master, after which the next one is called.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The minimum remaining time for which another call to the leader is attempted.
-pub(crate) const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+pub const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// One pass over the masters. Their order is decided anew before each call, because a call to a
 /// dead master takes long.
@@ -86,12 +87,12 @@ impl Link {
     }
 
     /// `timeout`, and the time that the network may add to a call to `peer`.
-    pub(crate) fn timeout_for(&self, peer: PeerId, timeout: Duration) -> Duration {
+    pub fn timeout_for(&self, peer: PeerId, timeout: Duration) -> Duration {
         timeout.saturating_add(self.round_trips.call_delay([peer]))
     }
 
     /// As [`Link::timeout_for`], for work that may need any master.
-    pub(crate) fn timeout_for_masters(&self, timeout: Duration) -> Duration {
+    pub fn timeout_for_masters(&self, timeout: Duration) -> Duration {
         timeout.saturating_add(self.round_trips.call_delay(self.master_peers()))
     }
 
@@ -228,7 +229,7 @@ impl Link {
                 }
                 if is_leader && master.raft.read_barrier().await.is_ok() {
                     // The barrier has waited for the state.
-                    return Ok(0);
+                    return self.await_conversion().await.map(|()| 0);
                 }
 
                 if let Some((peer, timeout)) = self.status_source(attempt, timeout)
@@ -382,53 +383,56 @@ impl Link {
     }
 
     /// Calls the leader, whose address any master knows.
-    pub async fn call_leader(&self, request: RpcRequest, timeout: Duration) -> Response {
-        let reason = match self.call_any_master(request.clone(), timeout).await? {
-            RpcResponse::Elsewhere {
-                leader: Some(leader),
-                ..
-            } if leader != self.peer => {
-                match self.call(leader, request, timeout).await {
-                    Ok(RpcResponse::Elsewhere { .. }) => "the leader has changed",
-                    // Callers must not mistake this for an earlier release, and skip the steps that
-                    // such a release does not support.
-                    Err(ClusterError::Net(error))
-                        if matches!(*error, NetError::Unsupported { .. }) =>
-                    {
-                        "the last leader is starting, or has left the cluster"
+    pub fn call_leader(&self, request: RpcRequest, timeout: Duration) -> PendingCall<'_> {
+        Box::pin(async move {
+            let reason = match self.call_any_master(request.clone(), timeout).await? {
+                RpcResponse::Elsewhere {
+                    leader: Some(leader),
+                    ..
+                } if leader != self.peer => {
+                    match self.call(leader, request, timeout).await {
+                        Ok(RpcResponse::Elsewhere { .. }) => "the leader has changed",
+                        // Callers must not mistake this for a leader of the previous release.
+                        Err(ClusterError::Net(error))
+                            if matches!(*error, NetError::Unsupported { .. }) =>
+                        {
+                            "the last leader is starting, or has left the cluster"
+                        }
+                        response => return response,
                     }
-                    response => return response,
                 }
-            }
-            RpcResponse::Elsewhere { .. } => "no leader is elected yet",
-            response => return Ok(response),
-        };
+                RpcResponse::Elsewhere { .. } => "no leader is elected yet",
+                response => return Ok(response),
+            };
 
-        Err(ClusterError::NoLeader {
-            reason: reason.into(),
+            Err(ClusterError::NoLeader {
+                reason: reason.into(),
+            })
         })
     }
 
     /// As [`Link::call_leader`], but waits for the successor of a leader that has failed. For
     /// idempotent requests.
-    pub async fn wait_for_leader(&self, request: RpcRequest, timeout: Duration) -> Response {
-        let deadline = time::timer_now() + timeout;
-        let mut remaining = timeout;
-        let mut retry = Retry::new(retry::REQUEST);
+    pub fn wait_for_leader(&self, request: RpcRequest, timeout: Duration) -> PendingCall<'_> {
+        Box::pin(async move {
+            let deadline = time::timer_now() + timeout;
+            let mut remaining = timeout;
+            let mut retry = Retry::new(retry::REQUEST);
 
-        loop {
-            let error = match self.call_leader(request.clone(), remaining).await {
-                Err(error) if error.kind() == Kind::Offline => error,
-                response => return response,
-            };
+            loop {
+                let error = match self.call_leader(request.clone(), remaining).await {
+                    Err(error) if error.kind() == Kind::Offline => error,
+                    response => return response,
+                };
 
-            retry.wait().await;
-            remaining = deadline.saturating_duration_since(time::timer_now());
-            // A shorter attempt would hide this error behind a timeout.
-            if remaining < LAST_ATTEMPT {
-                return Err(error);
+                retry.wait().await;
+                remaining = deadline.saturating_duration_since(time::timer_now());
+                // A shorter attempt would hide this error behind a timeout.
+                if remaining < LAST_ATTEMPT {
+                    return Err(error);
+                }
             }
-        }
+        })
     }
 
     /// Proposes commands to the current leader, retrying until `timeout`. All of them must be
@@ -443,7 +447,7 @@ impl Link {
     }
 
     /// [`Link::propose`] for one command that is not idempotent: the log applies it once.
-    pub async fn propose_once(
+    pub(crate) async fn propose_once(
         &self,
         command: Command,
         timeout: Duration,

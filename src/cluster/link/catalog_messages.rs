@@ -3,13 +3,15 @@
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use ipfs_kit_base::{Cid, Multiaddr, PeerId};
+
 use super::{
     part_messages::PartsSummary,
     pin_messages::{PinState, PinStatus},
 };
-use crate::base::{Cid, Multiaddr, PeerId};
-use crate::cluster::state::HOLDS_LEVEL;
-use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage, RequestQuery};
+use crate::state::catalog::{
+    Change, Entry, EntryId, Filter, PIN_AUTHORS_LEVEL, RequestPage, RequestQuery,
+};
 
 /// A request about the catalog. It goes to the leader, unless the variant says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,12 +35,17 @@ pub enum CatalogRequest {
     List(PinQuery),
     Requests(RequestQuery),
     Details(Cid),
+    /// The pins of these owners and CIDs or followed paths.
+    PinsOf(Vec<EntryId>),
 }
 
 impl CatalogRequest {
-    /// Whether the request needs [`HOLDS_LEVEL`]; members of feature level 5 cannot decode it.
-    pub fn needs_holds(&self) -> bool {
-        matches!(self, CatalogRequest::Change { change, .. } if change.level() >= HOLDS_LEVEL)
+    /// Whether the previous release lacks the request.
+    pub(super) fn is_new(&self) -> bool {
+        match self {
+            CatalogRequest::Change { change, .. } => change.level() >= PIN_AUTHORS_LEVEL,
+            request => matches!(request, CatalogRequest::PinsOf(_)),
+        }
     }
 }
 
@@ -53,23 +60,19 @@ pub enum CatalogResponse {
     List(PinList),
     Requests(RequestPage),
     Details(Option<PinDetails>),
+    /// It covers as many subjects as fit, and at least one.
+    PinsOf(FoundPins),
 }
 
-impl CatalogResponse {
-    /// Makes the response readable for a member of feature level 5.
-    pub fn downgrade(&mut self) {
-        match self {
-            CatalogResponse::Get(Some(entry)) => entry.downgrade(),
-            CatalogResponse::List(list) => {
-                list.pins.iter_mut().for_each(|pin| pin.entry.downgrade())
-            }
-            CatalogResponse::Requests(page) => page.entries.iter_mut().for_each(Entry::downgrade),
-            CatalogResponse::Details(Some(details)) => {
-                details.entries.iter_mut().for_each(Entry::downgrade)
-            }
-            _ => {}
-        }
-    }
+/// The pins of some CIDs or followed paths.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FoundPins {
+    /// The pins of each subject, in the order of the request.
+    pub pins: Vec<Vec<Entry>>,
+    /// Whether the cluster's feature level allows pins with authors.
+    pub has_authors: bool,
+    /// The number of copies in the cluster's settings.
+    pub default_copies: usize,
 }
 
 /// A member's zone and capacity, which the placement of pins uses.
@@ -80,8 +83,16 @@ pub struct Site {
     pub capacity: u64,
 }
 
-/// Selects a page of pins. Without a filter the page lists each CID once; with one, each matching
-/// entry.
+impl Site {
+    /// Whether two sites have the same zone, and capacities within a quarter. The default storage
+    /// limit follows the free disk space, and copies should not move with every change of that.
+    pub fn is_close_to(&self, other: &Site) -> bool {
+        self.zone == other.zone && self.capacity.abs_diff(other.capacity) <= self.capacity / 4
+    }
+}
+
+/// Selects a page of pins. Without a filter the page lists the pins of users, and one hold of each
+/// other CID; with one, each matching entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PinQuery {
     pub filter: Filter,
@@ -96,8 +107,8 @@ pub struct PinQuery {
 }
 
 impl PinQuery {
-    /// Whether the query has conditions that leaders of earlier releases ignore.
-    pub(crate) fn is_narrowed(&self) -> bool {
+    /// The value of [`PinList::is_narrowed`] for this query.
+    pub fn is_narrowed(&self) -> bool {
         self.member.is_some() || self.without_jobs
     }
 }
@@ -107,6 +118,7 @@ pub struct PinList {
     pub pins: Vec<ListedPin>,
     pub next: Option<ByteBuf>,
     /// Confirms that the leader has applied [`PinQuery::member`] and [`PinQuery::without_jobs`].
+    /// Release 0.3.0 refuses the list without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_narrowed: bool,
 }

@@ -9,17 +9,18 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures::AsyncWriteExt;
 use tokio::sync::mpsc;
 
-use super::{Link, Master, REQUEST_TIMEOUT, RpcRequest, rpc};
-use crate::base::{Kind, PeerId, Role, frame, spawn_blocking, time};
-use crate::cluster::local::{boot_ms, peer_limits::PeerLimits, saved_time};
-use crate::cluster::model::{
+use ipfs_kit_base::{Kind, PeerId, Role, frame, spawn_blocking, time};
+use ipfs_kit_net::{Class, Inbound, Net, NetError};
+
+use super::{Link, Master, REQUEST_TIMEOUT, ask, rpc};
+use crate::local::{boot_ms, peer_limits::PeerLimits, saved_time};
+use crate::model::{
     ClusterError,
     alerts::clock_jumped,
     clocks::{MAX_LOG_AHEAD_MS, MAX_SKEW_MS, MasterReading, describe_offset},
     refused,
 };
-use crate::cluster::state::Command;
-use crate::net::{Class, Inbound, Net, NetError};
+use crate::state::Command;
 
 /// The protocol that serves a master's time: one frame, sent by the side that accepts the stream.
 pub const PROTOCOL: &str = "/ipfs-kit/clock/1.0.0";
@@ -77,15 +78,15 @@ pub fn warnings(link: &Link) -> Vec<String> {
         warnings.push(format!(
             "the log's time is {span} ahead of the masters' clocks, because a master's clock was \
              ahead earlier; it runs at half speed until the clocks catch up. If it is more than \
-             {} ahead, masters set it back once none of them runs 0.2.0 or earlier",
+             {} ahead, masters set it back",
             time::span(MAX_LOG_AHEAD_MS)
         ));
     }
     warnings
 }
 
-/// Requests a master's time. `None` if the peer is no master or its version does not serve the
-/// time; a master that is still starting is an error.
+/// Requests a master's time. `None` if the peer is no master; a master that is still starting is
+/// an error.
 pub(crate) async fn request_time(
     net: &Net,
     peer: PeerId,
@@ -93,7 +94,7 @@ pub(crate) async fn request_time(
     let request = async {
         let (protocol, mut stream) = net
             .streams()
-            .open(peer, &[PROTOCOL, rpc::PROTOCOL], Class::Control)
+            .open(peer, &[PROTOCOL, rpc::CLIENT_PROTOCOL], Class::Control)
             .await?;
         if protocol != PROTOCOL {
             return Ok(None);
@@ -243,7 +244,7 @@ pub async fn compare(link: Arc<Link>) {
 
 /// The cluster's time, for an expiry. Workers and leechers ask the leader, which will judge it:
 /// the masters' clocks may have been set since the last poll.
-pub(crate) async fn fresh_time_ms(link: &Link) -> Result<u64, ClusterError> {
+pub async fn fresh_time_ms(link: &Link) -> Result<u64, ClusterError> {
     if link.master.is_none()
         && let Some(leader) = link.leader()
         && link.net.peers().is_connected(&leader)
@@ -264,8 +265,7 @@ async fn learn_time(link: &Link) -> Result<(), ClusterError> {
         return Ok(());
     }
 
-    link.wait_for_leader(RpcRequest::Alerts, REQUEST_TIMEOUT)
-        .await?;
+    link.ask_next_leader(ask::Alerts, REQUEST_TIMEOUT).await?;
     for master in link.masters() {
         if !is_known()
             && link.net.peers().is_connected(&master.peer)

@@ -7,10 +7,11 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use ipfs_kit_base::{NodeId, PeerId, backoff::Backoff, random};
+
 use super::{Link, Response, RpcRequest, RpcResponse};
-use crate::base::{NodeId, PeerId, backoff::Backoff, random};
-use crate::cluster::local::boot_ms;
-use crate::cluster::model::{ClusterError, MasterInfo};
+use crate::local::boot_ms;
+use crate::model::{ClusterError, MasterInfo};
 
 /// How often connections are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -107,7 +108,7 @@ pub async fn dial_masters(link: Arc<Link>) {
 }
 
 /// This member's heartbeat request.
-pub(crate) fn hello(link: &Link) -> RpcRequest {
+pub fn hello(link: &Link) -> RpcRequest {
     RpcRequest::Hello {
         addrs: link.own_addrs(),
         storage_id: link.repo.storage_id(),

@@ -12,8 +12,9 @@ use futures::{
 };
 use tokio::sync::watch;
 
-use super::{Link, RpcRequest, RpcResponse, connections::hello, rpc::PROTOCOL_1_1};
-use crate::base::{PeerId, backoff::Backoff};
+use ipfs_kit_base::{PeerId, backoff::Backoff};
+
+use super::{Link, RpcRequest, RpcResponse, connections::hello, rpc::PROTOCOL};
 
 /// The number of members that are notified at once.
 const MAX_CONCURRENT_CALLS: usize = 256;
@@ -27,7 +28,7 @@ const REPORT_BACKOFF: Backoff = Backoff {
 };
 
 /// A subscription to the results of elections.
-pub struct Elections(pub(crate) watch::Receiver<Option<PeerId>>);
+pub struct Elections(pub watch::Receiver<Option<PeerId>>);
 
 impl Elections {
     /// Whether there was an election that this subscription has not seen.
@@ -158,7 +159,7 @@ async fn notify_members(link: &Link, leader: PeerId) {
     // leader from Raft.
     let mut members = link.net.peers().connected();
     let masters = link.masters();
-    members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
+    members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL));
     members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
 
     let notify = |peer| async move {

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, PeerId};
+
 use super::{
     catalog_messages::PinDetails,
     part_messages::{PartsRequest, PartsResponse},
 };
-use crate::base::{Cid, PeerId};
-use crate::cluster::model::{TaskId, store_usage::StoreUsage};
-use crate::cluster::state::{PinId, catalog::EntryId, group::Pool};
+use crate::model::{TaskId, store_usage::StoreUsage};
+use crate::state::{PinId, catalog::EntryId, group::Pool};
 
 /// How long an answer may take, in milliseconds: members walk DAGs for it.
 pub const WAIT_MS: u32 = 20_000;
@@ -56,11 +57,6 @@ pub enum HoldsRequest {
 }
 
 impl HoldsRequest {
-    /// Whether protocol 1.4.0 lacks the request.
-    pub(super) fn needs_1_5(&self) -> bool {
-        matches!(self, Self::Stores | Self::OwnStore)
-    }
-
     /// Whether the answer needs a walk of DAGs, and so may take [`WAIT_MS`].
     pub(super) fn walks(&self) -> bool {
         !matches!(

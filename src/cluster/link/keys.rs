@@ -1,16 +1,13 @@
 //! What a [`Link`] knows about the cluster's earlier keys, and about its next one.
 
-use super::{Link, member_messages::Credentials};
-use crate::base::{Kind, PeerId};
-use crate::cluster::local::member_file::{self, MemberFile};
-use crate::cluster::model::{ClusterError, ClusterId};
+use ipfs_kit_base::PeerId;
 
-/// How [`CertError::Foreign`](crate::cluster::model::CertError::Foreign) begins. Only the text of
-/// an error is sent.
-const FOREIGN: &str = "the certificate belongs to cluster ";
+use super::{Link, member_messages::Credentials};
+use crate::local::member_file::{self, MemberFile};
+use crate::model::{ClusterError, ClusterId};
 
 /// The error of calls while this member restarts with a new key. Callers treat it as an election.
-pub(crate) fn switching() -> ClusterError {
+pub fn switching() -> ClusterError {
     ClusterError::NoLeader {
         reason: "this member is switching to the cluster's new key".into(),
     }
@@ -18,11 +15,11 @@ pub(crate) fn switching() -> ClusterError {
 
 impl Link {
     /// The id with which the cluster was founded.
-    pub(crate) fn first_id(&self) -> ClusterId {
+    pub fn first_id(&self) -> ClusterId {
         self.former.first().copied().unwrap_or(self.cluster)
     }
 
-    pub(crate) fn has_had_id(&self, id: ClusterId) -> bool {
+    pub fn has_had_id(&self, id: ClusterId) -> bool {
         self.cluster == id || self.former.contains(&id)
     }
 
@@ -37,10 +34,7 @@ impl Link {
     /// counts as unreachable, since one of the two may be about to switch.
     pub(super) fn note_other_key(&self, error: ClusterError) -> ClusterError {
         match error {
-            ClusterError::Refused {
-                kind: Kind::Denied,
-                message,
-            } if message.starts_with(FOREIGN) => {
+            ClusterError::OtherKey { message } => {
                 self.key_in_doubt.notify_one();
                 ClusterError::NoLeader { reason: message }
             }
@@ -49,13 +43,13 @@ impl Link {
     }
 
     /// Makes this member restart its services with these credentials.
-    pub(crate) fn switch_key(&self, credentials: Credentials) {
+    pub fn switch_key(&self, credentials: Credentials) {
         *self.new_credentials.lock() = Some(credentials);
         self.key_in_doubt.notify_one();
     }
 
     /// Saves the membership under a new key, unless it has ended. The services must have stopped.
-    pub(crate) fn save_new_key(&self, credentials: Credentials) -> Result<(), ClusterError> {
+    pub fn save_new_key(&self, credentials: Credentials) -> Result<(), ClusterError> {
         let mut file = self.file.lock();
         if self.removed.is_cancelled() {
             return Err(ClusterError::Stopped);

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::PeerId;
+
 use super::rpc::Admission;
-use crate::base::PeerId;
-use crate::cluster::model::{ClusterId, Token};
-use crate::cluster::state::{admission::Cause, facts::Facts};
+use crate::model::{ClusterId, Token};
+use crate::state::{admission::Cause, facts::Facts};
 
 /// See [`RpcRequest::Members`](super::RpcRequest::Members).
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,16 +30,6 @@ pub enum MembersRequest {
     PrivacyGap(String),
     /// Between masters, from feature level 7: the public halves of the called one's cluster secrets.
     Secrets,
-}
-
-impl MembersRequest {
-    /// Whether protocol 1.3.0 lacks the request.
-    pub(super) fn needs_1_4(&self) -> bool {
-        matches!(
-            self,
-            Self::Readmit | Self::Outsider(..) | Self::Wiped | Self::PrivacyGap(_) | Self::Secrets
-        )
-    }
 }
 
 /// Why the leader has removed the caller, and the token with which it joins again.

@@ -1,7 +1,8 @@
 //! This member's identity, its view of the masters, and the transport of calls. It knows the
 //! messages but not their handlers, which it reaches through [`Handler`]. Start with [`Link`],
-//! [`rpc`] and [`calls`].
+//! [`ask`] and [`calls`].
 
+pub mod ask;
 pub mod batch_messages;
 pub mod calls;
 pub mod catalog_messages;
@@ -16,6 +17,7 @@ pub mod part_messages;
 pub mod pin_messages;
 pub mod pipeline;
 pub mod registry_messages;
+mod rivals;
 pub mod rollout_messages;
 pub mod round_trips;
 pub mod rpc;
@@ -24,6 +26,7 @@ pub mod session;
 mod single_call;
 pub mod space_messages;
 pub mod tables;
+pub mod upgrade;
 pub mod worker_messages;
 
 use std::{
@@ -36,12 +39,17 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::{Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
+use ipfs_kit_net::{HUB, Net, Stream, is_loopback};
+use ipfs_kit_store::Repo;
+
 use super::{
     local::{
         Dependencies,
         clock::Clock,
         member_file::{self, MemberFile, NextRole},
         metrics::ClusterMetrics,
+        privacy_marks,
         round_trips::RoundTrips,
         seen_leechers::SeenLeechers,
     },
@@ -49,21 +57,18 @@ use super::{
     raft::{ProposeError, Raft, Timing},
     state::{FOUNDER, MAX_MEMBERS, Reply, Request},
 };
-use crate::base::{Multiaddr, NodeId, OrderBy, PeerId, Role, Tasks};
-use crate::net::{HUB, Net, Stream, is_loopback};
-use crate::store::Repo;
 use elections::Elections;
 use own_addresses::NatAddresses;
 use pipeline::Pipelines;
 use rpc::{JoinRequest, MAX_ADDRS};
 
-pub(crate) use rpc::{RpcRequest, RpcResponse, payload, unexpected};
+pub use rpc::{RpcRequest, RpcResponse, unexpected};
 
 /// The most masters whose addresses are kept.
 const MAX_MASTERS: usize = 64;
 
 /// The timeout of a proposal.
-pub(crate) const LOG_TIMEOUT: Duration = Duration::from_secs(6);
+pub const LOG_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout of a request for which the caller gives none.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -115,7 +120,7 @@ pub struct Link {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// The ids that the cluster had under its earlier keys, the oldest first.
-    pub(crate) former: Vec<ClusterId>,
+    pub former: Vec<ClusterId>,
     /// This node's role.
     pub role: Role,
     /// This node's id in the cluster; leechers have none.
@@ -125,7 +130,7 @@ pub struct Link {
     /// Raft's timers, as chosen when the cluster was founded.
     pub timing: Option<Timing>,
     /// The round trips to the masters.
-    pub(crate) round_trips: RoundTrips,
+    pub round_trips: RoundTrips,
     /// `Some` on masters only.
     pub master: Option<Master>,
     /// Cancelled when a master reports that this member was removed from the cluster.
@@ -135,13 +140,15 @@ pub struct Link {
     /// Notified when a master may have a newer key than this member.
     pub(crate) key_in_doubt: Notify,
     /// Cancelled when this link gives way to one with a new key.
-    pub(crate) superseded: CancellationToken,
+    pub superseded: CancellationToken,
     /// This member's credentials under a new key, until its services restart with them.
     pub(crate) new_credentials: Mutex<Option<member_messages::Credentials>>,
     /// While this member has no leader: a master of another cluster that answers at its join
     /// addresses.
-    pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
-    pub(crate) leechers: SeenLeechers,
+    pub foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
+    /// The connected masters that have this cluster's key, but another leader.
+    pub rivals: Mutex<Vec<PeerId>>,
+    pub leechers: SeenLeechers,
     pub(crate) pipelines: Pipelines,
     /// The handler of inbound calls, set once the membership's services have started.
     pub handler: OnceLock<Weak<dyn Handler>>,
@@ -149,17 +156,17 @@ pub struct Link {
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
     /// The leader that the last election has replaced. It may be dead although it seems connected.
-    pub(crate) former_leader: Mutex<Option<PeerId>>,
+    pub former_leader: Mutex<Option<PeerId>>,
     /// The last leader that a master has announced.
     elected: watch::Sender<Option<PeerId>>,
     /// The last master whose answer was overdue.
-    pub(crate) overdue: watch::Sender<Option<PeerId>>,
+    pub overdue: watch::Sender<Option<PeerId>>,
     masters_changed: watch::Sender<u64>,
 }
 
 impl Link {
     /// Creates the link and protects connections to the saved masters.
-    pub(crate) fn new(
+    pub fn new(
         parts: &Dependencies,
         tasks: Tasks,
         file: MemberFile,
@@ -198,6 +205,7 @@ impl Link {
             superseded: CancellationToken::new(),
             new_credentials: Mutex::default(),
             foreign_master: Mutex::default(),
+            rivals: Mutex::default(),
             leechers: SeenLeechers::default(),
             pipelines: Pipelines::default(),
             nat_addrs: Mutex::default(),
@@ -260,22 +268,6 @@ impl Link {
         }
     }
 
-    /// The connected daemons, of any cluster, whose release does not support private clusters.
-    /// Sorted.
-    pub fn outdated_peers(&self) -> Vec<PeerId> {
-        let mut peers = self.net.peers().speaking(rpc::PROTOCOL);
-        peers.retain(|peer| self.is_outdated(peer));
-        peers.sort_unstable();
-        peers
-    }
-
-    /// Whether a peer is one of [`Link::outdated_peers`].
-    pub fn is_outdated(&self, peer: &PeerId) -> bool {
-        // Checked twice, since the peer may connect or disconnect between two lookups.
-        let lacks_privacy = || !self.net.peers().speaks(peer, rpc::PROTOCOL_1_4);
-        lacks_privacy() && self.net.peers().speaks(peer, rpc::PROTOCOL) && lacks_privacy()
-    }
-
     /// The log's time, which decides whether tasks have expired.
     pub fn log_ms(&self) -> u64 {
         match &self.master {
@@ -285,7 +277,7 @@ impl Link {
     }
 
     /// The log's time, as far as the cluster's clock is confirmed. Records expire by it.
-    pub(crate) fn confirmed_log_ms(&self) -> u64 {
+    pub fn confirmed_log_ms(&self) -> u64 {
         let log_ms = self.log_ms();
         self.clock
             .lagging_ms()
@@ -301,8 +293,19 @@ impl Link {
     }
 
     /// The problem and its remedy, if this member's join addresses lead to another cluster.
-    pub(crate) fn stranding(&self) -> Option<String> {
+    pub fn stranding(&self) -> Option<String> {
         let (_, other) = (*self.foreign_master.lock())?;
+        if self.former.contains(&other) && self.role != Role::Master {
+            return Some(format!(
+                "this node's join addresses lead to its cluster with a key from before \
+                 `ipfs-kit cluster rekey`, possibly from an earlier backup: restore a backup from \
+                 after the new key there, or run `ipfs-kit cluster leave --force` here, which keeps \
+                 this node's copies as local pins, and join with a new token and \
+                 `cluster.bring_from` set to {}",
+                self.cluster
+            ));
+        }
+
         let remedy = match self.role {
             Role::Master => "stop and wipe those masters, and run `ipfs-kit cluster recover` here",
             _ => {
@@ -351,12 +354,16 @@ impl Link {
         self.removed.cancel();
         // Held until the file is written, which serialises its writers.
         let _file = self.file.lock();
+        // A lone founder has only its own content.
+        if !self.is_lone_founder() {
+            privacy_marks::save_cluster(self.repo.dir())?;
+        }
         member_file::remove(self.repo.dir())
     }
 
     /// Runs `write` unless the membership has ended, so that [`Link::forget`] leaves no file
     /// behind.
-    pub fn while_member(&self, write: impl FnOnce()) {
+    pub(crate) fn while_member(&self, write: impl FnOnce()) {
         let _file = self.file.lock();
         if !self.removed.is_cancelled() {
             write();
@@ -418,7 +425,7 @@ impl Link {
 
     /// On masters: adds the address at which a master or worker sees this node to
     /// [`Link::own_addrs`].
-    pub fn learn_own_addr(&self, member: &PeerId) {
+    pub(crate) fn learn_own_addr(&self, member: &PeerId) {
         if let Some(seen) = self.net.peers().observed_by(member) {
             self.nat_addrs
                 .lock()
@@ -432,7 +439,7 @@ impl Link {
     }
 
     /// The peer ids of the known masters.
-    pub(crate) fn master_peers(&self) -> Vec<PeerId> {
+    pub fn master_peers(&self) -> Vec<PeerId> {
         self.file.lock().masters.iter().map(|m| m.peer).collect()
     }
 
@@ -478,6 +485,8 @@ impl Link {
                 .filter(|p| !masters.iter().any(|m| m.peer == *p))
                 .collect();
             file.masters = masters.clone();
+            file.rivals
+                .retain(|rival| masters.iter().all(|m| m.peer != *rival));
             if let Err(e) = member_file::save(self.repo.dir(), &file) {
                 warn!("failed to save the masters' addresses: {e}");
             }

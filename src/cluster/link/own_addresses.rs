@@ -7,9 +7,10 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use libp2p::multiaddr::Protocol;
 
+use ipfs_kit_base::Multiaddr;
+use ipfs_kit_net::translated;
+
 use super::rpc::MAX_ADDRS;
-use crate::base::Multiaddr;
-use crate::net::translated;
 
 /// The maximum number of NAT addresses: members in different networks may see different ones.
 const MAX_NAT_ADDRS: usize = 3;
@@ -34,7 +35,7 @@ fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
 impl NatAddresses {
     /// Records the IP address at which a member sees this node. A known address keeps its position,
     /// since every change of the list is written to the Raft log.
-    pub(crate) fn add(&mut self, seen: IpAddr, own: &[Multiaddr]) {
+    pub(super) fn add(&mut self, seen: IpAddr, own: &[Multiaddr]) {
         if own.iter().any(|address| ip_of(address) == Some(seen)) {
             self.used.insert(seen);
         }
@@ -49,7 +50,7 @@ impl NatAddresses {
     }
 
     /// The node's NAT addresses, at most half of [`MAX_ADDRS`], followed by its own.
-    pub(crate) fn with(&self, mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
+    pub(super) fn with(&self, mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
         let outer: Vec<_> = self
             .outer
             .iter()

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, Multiaddr, PeerId};
-use crate::cluster::state::{PinId, group::Pool};
-use crate::dag::parts::Part;
+use ipfs_kit_base::{Cid, Multiaddr, PeerId, dag::parts::Part};
+
+use crate::state::{PinId, group::Pool};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

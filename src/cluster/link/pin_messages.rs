@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, NodeId, PeerId};
-use crate::cluster::model::resources::Resources;
-use crate::cluster::state::{PinId, group::Group};
+use ipfs_kit_base::{Cid, NodeId, PeerId};
+
+use crate::model::resources::Resources;
+use crate::state::{PinId, group::Group};
 
 /// The most pins in [`ReplicaReport::missing`] and [`ReplicaReport::failed`] together.
 pub const MAX_LISTED: usize = 1_000;
@@ -26,16 +27,9 @@ pub struct GroupVersion {
     pub version: u64,
 }
 
-/// The suffix of the reason for a failed copy that was once complete. It is text because released
-/// leaders refuse a report with a new field.
-pub(crate) const KEEPS_REST: &str = "; the member keeps the rest of its copy";
-
-/// The setting that members of every release name when a copy fails for lack of space.
-const STORAGE_LIMIT_SETTING: &str = "storage.max";
-
-/// The facts in the reason for a failed copy. Released members send the reason only as text.
+/// The facts about a failed copy. They travel as marks in its reason, whatever the words of that,
+/// because leaders of release 0.3.0 refuse a report with another field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct CopyFailure {
     /// The copy was complete once, and the member keeps the blocks that it has not lost.
     pub keeps_partial_copy: bool,
@@ -44,10 +38,25 @@ pub struct CopyFailure {
 }
 
 impl CopyFailure {
+    const KEEPS_REST: &str = "; the member keeps the rest of its copy";
+    const OUT_OF_SPACE: &str = "storage.max";
+
+    /// Adds the marks of these facts to the end of a reason.
+    pub fn mark(self, mut reason: String) -> String {
+        if self.is_out_of_space && !reason.contains(Self::OUT_OF_SPACE) {
+            reason += &format!(" (see `{}`)", Self::OUT_OF_SPACE);
+        }
+        if self.keeps_partial_copy {
+            reason += Self::KEEPS_REST;
+        }
+        reason
+    }
+
+    /// Reads the marks of [`CopyFailure::mark`].
     pub fn from_reason(reason: &str) -> Self {
         CopyFailure {
-            keeps_partial_copy: reason.ends_with(KEEPS_REST),
-            is_out_of_space: reason.contains(STORAGE_LIMIT_SETTING),
+            keeps_partial_copy: reason.ends_with(Self::KEEPS_REST),
+            is_out_of_space: reason.contains(Self::OUT_OF_SPACE),
         }
     }
 }
@@ -96,7 +105,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 impl ReplicaReport {
     /// An upper bound of the log index of the group's missing or failed pins that the report does
     /// not list; `None` if it lists them all.
-    pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
+    pub fn unlisted_until(&self, group: Group) -> Option<u64> {
         if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open
         {
             return Some(u64::MAX);
@@ -162,7 +171,7 @@ pub struct PinStatus {
 impl PinStatus {
     /// Whether this pin is replicated well enough to unpin the root that it replaces: it has its
     /// target number of copies, as far as holders are reachable.
-    pub(crate) fn can_replace(&self) -> bool {
+    pub fn can_replace(&self) -> bool {
         let reachable = self
             .replicas
             .iter()
@@ -172,7 +181,7 @@ impl PinStatus {
     }
 
     /// Whether the pin has its target number of copies, or as many as a smaller cluster can hold.
-    pub(crate) fn has_all_copies(&self) -> bool {
+    pub fn has_all_copies(&self) -> bool {
         // Copies with a reason remain from an earlier target, and the holders for the new target
         // may not be chosen yet.
         let is_placed = self.replicas.iter().any(|copy| copy.reason.is_none());
@@ -184,7 +193,6 @@ impl PinStatus {
         self.complete() >= possible.min(self.target as usize).max(1)
     }
 
-    #[doc(hidden)]
     pub fn is_being_copied(&self) -> bool {
         self.replicas.iter().any(|copy| match copy.state() {
             ReplicaState::Pinned | ReplicaState::Failed => false,
@@ -195,7 +203,7 @@ impl PinStatus {
     }
 
     /// The members that have a complete copy and can be reached.
-    pub(crate) fn holders(&self) -> Vec<PeerId> {
+    pub fn holders(&self) -> Vec<PeerId> {
         self.replicas
             .iter()
             .filter(|replica| replica.is_pinned())
@@ -227,33 +235,29 @@ pub struct ReplicaStatus {
 
 impl ReplicaStatus {
     /// Whether the holder is running, but has not reported to this leader yet.
-    pub(crate) fn is_unreported(&self) -> bool {
+    pub fn is_unreported(&self) -> bool {
         self.is_away() && self.reason.is_some()
     }
 
-    pub(crate) fn state(&self) -> ReplicaState {
+    pub fn state(&self) -> ReplicaState {
         ReplicaState::from_name(&self.state)
     }
 
-    #[doc(hidden)]
     pub fn is_pinned(&self) -> bool {
         self.state() == ReplicaState::Pinned
     }
 
-    #[doc(hidden)]
     pub fn is_failed(&self) -> bool {
         self.state() == ReplicaState::Failed
     }
 
-    #[doc(hidden)]
     pub fn is_away(&self) -> bool {
         self.state() == ReplicaState::Away
     }
 }
 
-/// The state of one member's copy of a pin. Released messages carry it by name.
+/// The state of one member's copy of a pin. Messages carry it by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum ReplicaState {
     /// The copy is complete.
     Pinned,
@@ -322,7 +326,6 @@ pub enum PinState {
 
 impl PinState {
     /// The names of all states.
-    #[doc(hidden)]
     pub const NAMES: &[&str] = &[
         "pinned",
         "under-replicated",
@@ -332,7 +335,6 @@ impl PinState {
         "failed",
     ];
 
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         match self {
             PinState::Pinned => "pinned",
@@ -344,7 +346,7 @@ impl PinState {
         }
     }
 
-    pub(crate) fn matches(self, status: &PinStatus) -> bool {
+    pub fn matches(self, status: &PinStatus) -> bool {
         let any = |state| status.replicas.iter().any(|copy| copy.state() == state);
         match self {
             PinState::Pinned => status.complete() >= status.target as usize,
@@ -361,7 +363,6 @@ impl PinState {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum CopiesRequest {
     /// To any member: which of these blocks it stores.
     Stored(Vec<Cid>),
@@ -387,7 +388,6 @@ pub enum CopiesRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum CopiesResponse {
     Stored(Vec<bool>),
     Needed(Vec<PinId>),

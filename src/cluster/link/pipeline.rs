@@ -3,7 +3,7 @@
 //!
 //! The caller shows its certificate once. Requests carry a number, and responses return in any
 //! order. Masters without this protocol get a stream for each call, see
-//! [`rpc`](crate::cluster::link::rpc).
+//! [`rpc`](crate::link::rpc).
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -17,12 +17,13 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
+use ipfs_kit_base::{Kind, PeerId, frame};
+use ipfs_kit_net::{Class, Inbound, Net, NetError, Stream};
+
 use super::{Link, RpcRequest, RpcResponse, rpc::MAX_ANSWER_BYTES, server::too_many_calls};
-use crate::base::{Kind, PeerId, frame};
-use crate::cluster::local::peer_limits::{PeerLimits, Permit};
-use crate::cluster::model::{Certificate, ClusterError, refused, spec::MAX_SPEC_BYTES};
-use crate::cluster::state::{Command, FEATURE_LEVEL, Request};
-use crate::net::{Class, Inbound, Net, NetError, Stream};
+use crate::local::peer_limits::{PeerLimits, Permit};
+use crate::model::{Certificate, ClusterError, refused, spec::MAX_SPEC_BYTES};
+use crate::state::{Command, FEATURE_LEVEL, Request};
 
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.2.0";
 /// The largest frame of a caller, in bytes.
@@ -54,7 +55,7 @@ pub struct Opening {
 }
 
 /// Whether a request may be pipelined: these are frequent, and small in both directions.
-pub fn carries(request: &RpcRequest) -> bool {
+pub(crate) fn carries(request: &RpcRequest) -> bool {
     match request {
         RpcRequest::Submit(_)
         | RpcRequest::Outcome { .. }
@@ -80,11 +81,11 @@ type Route = (PeerId, Option<ConnectionId>);
 
 /// The caller's side: the queues of the open streams.
 #[derive(Default)]
-pub struct Pipelines(Mutex<HashMap<Route, mpsc::Sender<Queued>>>);
+pub(crate) struct Pipelines(Mutex<HashMap<Route, mpsc::Sender<Queued>>>);
 
 impl Pipelines {
     /// Calls a master; `None` if it lacks the protocol.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         link: &Link,
         peer: PeerId,

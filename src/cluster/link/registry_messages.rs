@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::state::registry::{Append, NumberedRow, Position};
+use crate::state::registry::{Append, NumberedRow, Position};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum RegistryRequest {
@@ -19,6 +19,4 @@ pub enum RegistryPage {
     },
     /// The table lacks the caller's position: the cluster was restored from a backup.
     Diverged,
-    /// The cluster has no such table until all its masters are upgraded.
-    Upgrading,
 }

@@ -2,11 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::PeerId;
-use crate::cluster::state::PinId;
+use ipfs_kit_base::PeerId;
+
+use crate::model::TaskId;
+use crate::state::PinId;
 
 /// The most members of one [`RolloutRequest::Stop`].
 pub const MAX_STOPPED: usize = 256;
+/// The most tasks of one [`RolloutRequest::Results`].
+pub const MAX_RESULTS: usize = 1_000;
 /// The time that the leader gets to call all members and read the pins, in milliseconds.
 pub const WAIT_MS: u32 = 15_000;
 
@@ -18,6 +22,9 @@ pub enum RolloutRequest {
     Settle { after: Option<PinId> },
     /// Asks for the reasons not to stop these members together, or not to destroy their disks.
     Stop { members: Vec<PeerId>, destroy: bool },
+    /// From a member that stops: whether others are about to make the first copy of any of these
+    /// tasks' results.
+    Results(Vec<TaskId>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,6 +32,7 @@ pub enum RolloutRequest {
 pub enum RolloutResponse {
     Settle(Settling),
     Objections(Vec<String>),
+    AreBeingCopied(bool),
 }
 
 /// The condition that a new member is still waiting for.

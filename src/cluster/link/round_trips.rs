@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
+use ipfs_kit_base::{PeerId, time};
+
 use super::{Link, RpcRequest};
-use crate::base::{PeerId, time};
-use crate::cluster::model::round_trip::MAX_ROUND_TRIP;
+use crate::model::round_trip::MAX_ROUND_TRIP;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The age at which a master repeats a measurement. Followers do not call each other otherwise,

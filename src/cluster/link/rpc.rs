@@ -1,10 +1,12 @@
-//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.5.0`). A stream carries one request and
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.6.0`). A stream carries one request and
 //! one response; a join takes two round trips.
 //!
 //! Every call but a join carries the caller's certificate, which must name the authenticated peer
 //! of the stream.
 
 use serde::{Deserialize, Serialize};
+
+use ipfs_kit_base::{Cid, Multiaddr, NodeId, PeerId, Role};
 
 use super::batch_messages::{BatchRequest, BatchResponse};
 use super::catalog_messages::{CatalogRequest, CatalogResponse};
@@ -16,48 +18,42 @@ use super::registry_messages::{RegistryPage, RegistryRequest};
 use super::rollout_messages::{self, RolloutRequest, RolloutResponse};
 use super::space_messages::{self, SpaceRequest, SpaceResponse};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
-use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role};
-use crate::cluster::local::member_values::MemberValues;
-use crate::cluster::model::{
-    Certificate, ClusterError, ClusterKey, Fence, MasterInfo, Receipt, SignedSpec, TaskId,
-    TaskRecord, TaskSpec, TaskState, Token,
+use crate::local::member_values::MemberValues;
+use crate::model::{
+    Certificate, ClusterError, ClusterId, ClusterKey, Fence, MasterInfo, Receipt, SignedSpec,
+    TaskId, TaskRecord, TaskSpec, TaskState, Token,
     alerts::Alert,
     cluster_error::WireError,
     reports::{TaskExplanation, TaskOutput},
     resources::MemberResources,
     view::MemberStatus,
 };
-use crate::cluster::raft::Timing;
-use crate::cluster::state::{
+use crate::raft::Timing;
+use crate::state::{
     PinId, Reply, Request,
     group::{Group, Pool},
-    legacy::LogValue,
     rows::Write,
 };
 
-pub(crate) use super::single_call::send_call;
+pub use super::single_call::send_call;
 pub use super::single_call::{call, read_answer};
 
-/// The protocol's first version.
-pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
-/// The second version, whose calls carry the feature level of the caller's build:
+/// The version for programs that are no daemon, such as pubsub clients. Its calls carry no feature
+/// level.
+pub const CLIENT_PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
+/// The version that every member speaks, the previous release included. Its calls are
 /// [`CallWithLevel`].
-pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
-/// The version after that of [pipelined calls](super::pipeline). It adds [`RpcRequest::Copies`] and
-/// [`RpcRequest::Rows`].
-pub(crate) const PROTOCOL_1_3: &str = "/ipfs-kit/cluster/1.3.0";
-/// The version that adds the calls about holds, disk space and the registry.
-pub(crate) const PROTOCOL_1_4: &str = "/ipfs-kit/cluster/1.4.0";
-/// The version that adds the calls about the blocks that pins without a copy need, and about the
-/// classes of stored blocks.
-pub(crate) const PROTOCOL_1_5: &str = "/ipfs-kit/cluster/1.5.0";
-/// The versions that this build serves.
-pub(crate) const PROTOCOLS: &[&str] = &[
-    PROTOCOL_1_5,
-    PROTOCOL_1_4,
-    PROTOCOL_1_3,
-    PROTOCOL_1_1,
+pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.5.0";
+/// The version for the requests that the previous release lacks.
+const NEWEST_PROTOCOL: &str = "/ipfs-kit/cluster/1.6.0";
+/// The versions that this build serves. Release 0.3.0 calls with all but the newest.
+pub const PROTOCOLS: &[&str] = &[
+    NEWEST_PROTOCOL,
     PROTOCOL,
+    "/ipfs-kit/cluster/1.4.0",
+    "/ipfs-kit/cluster/1.3.0",
+    "/ipfs-kit/cluster/1.1.0",
+    CLIENT_PROTOCOL,
 ];
 /// The largest call, in bytes: forwarded requests of one log entry fit.
 pub const MAX_CALL_BYTES: usize = 320 * 1024;
@@ -75,24 +71,22 @@ pub struct Call {
     pub ask: RpcRequest,
 }
 
-/// A call of [`PROTOCOL_1_1`].
+/// A call of a daemon.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CallWithLevel<C> {
-    /// The highest feature level the caller's build supports; 0 for callers by [`PROTOCOL`].
+pub struct CallWithLevel<C> {
+    /// The highest feature level the caller's build supports; 0 for [`CLIENT_PROTOCOL`].
     pub level: u32,
     /// The call.
     pub call: C,
 }
 
 /// A request to a member.
-///
-/// Not meant for users: it grows with the protocol, and the next major version makes it private.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RpcRequest {
     /// Joins; after [`RpcResponse::Challenge`] the caller sends a
-    /// [`TokenProof`](crate::cluster::model::token::TokenProof).
+    /// [`TokenProof`](crate::model::token::TokenProof).
     Join(JoinRequest),
     /// Heartbeat of a master to the leader, every second; other members refresh their certificate
     /// and list of masters.
@@ -140,7 +134,7 @@ pub enum RpcRequest {
     },
     /// Adds or removes pins of the cluster.
     ChangePins {
-        /// The roots, at most [`MAX_PIN_CHANGES`](crate::cluster::state::command::MAX_PIN_CHANGES).
+        /// The roots, at most [`MAX_PIN_CHANGES`](crate::state::command::MAX_PIN_CHANGES).
         cids: Vec<Cid>,
         /// Whether to add the pins or to remove them.
         add: bool,
@@ -182,9 +176,9 @@ pub enum RpcRequest {
     Holds(Box<HoldsRequest>),
     /// To the leader: refused if this member has the only copy of a pin.
     CopiesElsewhere(NodeId),
-    /// To the leader: the strings that held settings, tokens and removed leechers before there were
-    /// tables.
-    Settings,
+    /// To the leader, from the readiness check of release 0.3.0: answered after a read barrier.
+    #[serde(rename = "settings")]
+    Probe,
     /// To the leader: the cluster's values for member settings. The response waits until their
     /// revision differs from the caller's.
     MemberValues {
@@ -279,119 +273,85 @@ pub enum RpcRequest {
     },
     /// About the caller itself, and the names of the others.
     Members(super::member_messages::MembersRequest),
+    /// To the leader: whether outsiders may learn of these roots.
+    Publicity(Vec<Cid>),
 }
 
 impl RpcRequest {
-    /// The protocols that can carry the request, the newest first. Requests that 1.0.0 knows and
-    /// that need no feature level use it alone, which saves a round trip; newer requests need
-    /// 1.1.0.
-    pub(super) fn protocols(&self) -> &'static [&'static str] {
-        match self {
-            RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
-            RpcRequest::Members(request) if request.needs_1_4() => &[PROTOCOL_1_4],
-            RpcRequest::Members(_) => &[PROTOCOL_1_3],
-            RpcRequest::Registry(_) => &[PROTOCOL_1_4],
-            RpcRequest::Space(request) if request.needs_1_5() => &[PROTOCOL_1_5],
-            RpcRequest::Holds(request) if request.needs_1_5() => &[PROTOCOL_1_5],
-            RpcRequest::Copies(CopiesRequest::ForgottenProblem(_)) => &[PROTOCOL_1_5],
-            RpcRequest::Space(_) | RpcRequest::Rollout(_) => &[PROTOCOL_1_4],
-            RpcRequest::Worker(_) => &[PROTOCOL_1_3],
-            RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
-            RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
-            RpcRequest::Batch(_) => &[PROTOCOL_1_4],
-            RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
-            RpcRequest::Holds(_) | RpcRequest::Copies(CopiesRequest::Needed(_)) => &[PROTOCOL_1_4],
-            RpcRequest::Catalog(request) if request.needs_holds() => &[PROTOCOL_1_4],
-            RpcRequest::Catalog(_) => &[PROTOCOL_1_3],
-            RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_3],
-            _ => &[PROTOCOL_1_1],
-        }
+    /// The protocol that carries the request.
+    pub(super) fn protocol(&self) -> &'static str {
+        let is_new = match self {
+            RpcRequest::Publicity(_) | RpcRequest::Rollout(RolloutRequest::Results(_)) => true,
+            RpcRequest::Worker(request) => request.is_new(),
+            RpcRequest::Catalog(request) => request.is_new(),
+            _ => false,
+        };
+        if is_new { NEWEST_PROTOCOL } else { PROTOCOL }
     }
 
     /// The request's name, for metrics.
     pub fn name(&self) -> &'static str {
-        match self {
-            RpcRequest::Join(_) => "join",
-            RpcRequest::Hello { .. } => "hello",
-            RpcRequest::Submit(_) => "submit",
-            RpcRequest::Batch(_) => "batch",
-            RpcRequest::Propose(_) => "propose",
-            RpcRequest::Status => "status",
-            RpcRequest::Task(_) => "task",
-            RpcRequest::Outcome { .. } => "outcome",
-            RpcRequest::Level => "level",
-            RpcRequest::Waits(_) => "waits",
-            RpcRequest::Leave => "leave",
-            RpcRequest::Members(_) => "members",
-            RpcRequest::TransferLeader { .. } => "transfer_leader",
-            RpcRequest::SwitchRole { .. } => "switch_role",
-            RpcRequest::ChangePins { .. } => "change_pins",
-            RpcRequest::Pins { .. } => "pins",
-            RpcRequest::Replicas { .. } => "replicas",
-            RpcRequest::PinStatus(_) => "pin_status",
-            RpcRequest::RetryPins => "retry_pins",
-            RpcRequest::Space(_) => "space",
-            RpcRequest::Rollout(_) => "rollout",
-            RpcRequest::Catalog(_) => "catalog",
-            RpcRequest::Holds(_) => "holds",
-            RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
-            RpcRequest::Settings => "settings",
-            RpcRequest::MemberValues { .. } => "member_values",
-            RpcRequest::Alerts => "alerts",
-            RpcRequest::Resources => "resources",
-            RpcRequest::Tasks { .. } => "tasks",
-            RpcRequest::Cancel(_) => "cancel",
-            RpcRequest::Jobs { .. } => "jobs",
-            RpcRequest::Registry(_) => "registry",
-            RpcRequest::Explain(_) => "explain",
-            RpcRequest::Worker(_) => "worker",
-            RpcRequest::TaskChange { .. } => "task_change",
-            RpcRequest::Output { .. } => "output",
-            RpcRequest::Run { .. } => "run",
-            RpcRequest::Stopping => "stopping",
-            RpcRequest::Introduce { .. } => "introduce",
-            RpcRequest::Meet { .. } => "meet",
-            RpcRequest::Elected(_) => "elected",
-            RpcRequest::Copies(_) => "copies",
-            RpcRequest::Rows { .. } => "rows",
-        }
+        self.name_and_repeatability().0
     }
 
     /// Whether the request may be sent to another master while the first may still carry it out: it
     /// only reads or reports, submits a task, which is the same task each time, or changes pins
     /// under an id.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.wait_ms().is_some()
-            || matches!(
-                self,
-                RpcRequest::Hello { .. }
-                    | RpcRequest::Submit(_)
-                    | RpcRequest::Status
-                    | RpcRequest::Task(_)
-                    | RpcRequest::Tasks { .. }
-                    | RpcRequest::Level
-                    | RpcRequest::Members(_)
-                    | RpcRequest::Waits(_)
-                    | RpcRequest::Registry(_)
-                    | RpcRequest::Explain(_)
-                    | RpcRequest::Worker(_)
-                    | RpcRequest::ChangePins { .. }
-                    | RpcRequest::Pins { .. }
-                    | RpcRequest::PinStatus(_)
-                    | RpcRequest::Space(_)
-                    | RpcRequest::Rollout(_)
-                    | RpcRequest::Catalog(_)
-                    | RpcRequest::Holds(_)
-                    | RpcRequest::Copies(_)
-                    | RpcRequest::Settings
-                    | RpcRequest::Rows { .. }
-                    | RpcRequest::Alerts
-                    | RpcRequest::Resources
-            )
+        self.name_and_repeatability().1
+    }
+
+    fn name_and_repeatability(&self) -> (&'static str, bool) {
+        match self {
+            RpcRequest::Join(_) => ("join", false),
+            RpcRequest::Hello { .. } => ("hello", true),
+            RpcRequest::Submit(_) => ("submit", true),
+            RpcRequest::Batch(request) => ("batch", request.wait_ms().is_some()),
+            RpcRequest::Propose(_) => ("propose", false),
+            RpcRequest::Status => ("status", true),
+            RpcRequest::Task(_) => ("task", true),
+            RpcRequest::Outcome { .. } => ("outcome", true),
+            RpcRequest::Level => ("level", true),
+            RpcRequest::Waits(_) => ("waits", true),
+            RpcRequest::Leave => ("leave", false),
+            RpcRequest::Members(_) => ("members", true),
+            RpcRequest::TransferLeader { .. } => ("transfer_leader", false),
+            RpcRequest::SwitchRole { .. } => ("switch_role", false),
+            RpcRequest::ChangePins { .. } => ("change_pins", true),
+            RpcRequest::Pins { .. } => ("pins", true),
+            RpcRequest::Replicas { .. } => ("replicas", true),
+            RpcRequest::PinStatus(_) => ("pin_status", true),
+            RpcRequest::RetryPins => ("retry_pins", false),
+            RpcRequest::Space(_) => ("space", true),
+            RpcRequest::Rollout(_) => ("rollout", true),
+            RpcRequest::Catalog(_) => ("catalog", true),
+            RpcRequest::Holds(_) => ("holds", true),
+            RpcRequest::CopiesElsewhere(_) => ("copies_elsewhere", true),
+            RpcRequest::Probe => ("probe", false),
+            RpcRequest::MemberValues { .. } => ("member_values", true),
+            RpcRequest::Alerts => ("alerts", true),
+            RpcRequest::Resources => ("resources", true),
+            RpcRequest::Tasks { .. } => ("tasks", true),
+            RpcRequest::Cancel(_) => ("cancel", false),
+            RpcRequest::Jobs { .. } => ("jobs", true),
+            RpcRequest::Registry(_) => ("registry", true),
+            RpcRequest::Explain(_) => ("explain", true),
+            RpcRequest::Worker(_) => ("worker", true),
+            RpcRequest::TaskChange { .. } => ("task_change", true),
+            RpcRequest::Output { .. } => ("output", true),
+            RpcRequest::Run { .. } => ("run", true),
+            RpcRequest::Stopping => ("stopping", false),
+            RpcRequest::Introduce { .. } => ("introduce", false),
+            RpcRequest::Meet { .. } => ("meet", false),
+            RpcRequest::Elected(_) => ("elected", false),
+            RpcRequest::Copies(_) => ("copies", true),
+            RpcRequest::Rows { .. } => ("rows", true),
+            RpcRequest::Publicity(_) => ("publicity", true),
+        }
     }
 
     /// How long the response may wait for an event, in milliseconds.
-    pub(crate) fn wait_ms(&self) -> Option<u32> {
+    pub fn wait_ms(&self) -> Option<u32> {
         match self {
             RpcRequest::Outcome { wait_ms, .. }
             | RpcRequest::Replicas { wait_ms, .. }
@@ -442,7 +402,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    pub(crate) fn key(&self) -> Option<ClusterKey> {
+    pub fn key(&self) -> Option<ClusterKey> {
         ClusterKey::from_bytes(self.cluster_key.as_ref()?)
     }
 }
@@ -474,8 +434,6 @@ pub struct StatusResponse {
 }
 
 /// The response to an [`RpcRequest`].
-///
-/// Not meant for users: it grows with the protocol, and the next major version makes it private.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RpcResponse {
@@ -486,6 +444,9 @@ pub enum RpcResponse {
         /// Fresh and random.
         #[serde(with = "serde_bytes")]
         nonce: [u8; 32],
+        /// The ids that the cluster had under its earlier keys.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        former: Vec<ClusterId>,
     },
     /// The caller has joined.
     Admitted(Box<Admission>),
@@ -529,8 +490,6 @@ pub enum RpcResponse {
     Replicas(HeldGroups),
     /// Where the copies of a pin are; none when there is no such pin.
     PinStatus(Option<Box<PinStatus>>),
-    /// Answers [`RpcRequest::Settings`].
-    Settings(Vec<LogValue>),
     /// The values for settings of members.
     MemberValues(Box<MemberValues>),
     /// The open alerts.
@@ -569,7 +528,7 @@ pub enum RpcResponse {
     /// Answers [`RpcRequest::Rows`].
     Rows(Vec<Write>),
     /// The names and labels of the members.
-    Members(std::collections::BTreeMap<PeerId, crate::cluster::state::facts::Facts>),
+    Members(std::collections::BTreeMap<PeerId, crate::state::facts::Facts>),
     /// Lets a member rejoin after the leader has removed it automatically.
     Readmission(Box<super::member_messages::Readmission>),
     /// As [`RpcResponse::Admitted`], to a private cluster: the new member must stop serving
@@ -584,6 +543,8 @@ pub enum RpcResponse {
     },
     /// The public halves of a master's cluster secrets.
     Secrets(Vec<serde_bytes::ByteArray<32>>),
+    /// Answers [`RpcRequest::Publicity`], in the order of its roots.
+    Publicity(Vec<ipfs_kit_net::Publicity>),
 }
 
 /// The error for a response that does not match its request.
@@ -593,14 +554,3 @@ pub fn unexpected(peer: PeerId) -> ClusterError {
         why: "the response does not match the request".into(),
     }
 }
-
-/// The content of a response that has to be of this variant, or else [`unexpected`].
-macro_rules! payload {
-    ($link:expr, $variant:ident, $response:expr) => {
-        match $response {
-            $crate::cluster::link::RpcResponse::$variant(payload) => Ok(payload),
-            _ => Err($crate::cluster::link::unexpected($link.peer)),
-        }
-    };
-}
-pub(crate) use payload;

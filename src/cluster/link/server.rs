@@ -4,14 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{Semaphore, mpsc};
 
+use ipfs_kit_base::{Kind, PeerId, frame};
+use ipfs_kit_net::{Class, Inbound, Stream};
+
 use super::{
     Link, Response, RpcRequest, RpcResponse,
-    rpc::{Call, CallWithLevel, MAX_CALL_BYTES, PROTOCOL, PROTOCOLS},
+    rpc::{CLIENT_PROTOCOL, Call, CallWithLevel, MAX_CALL_BYTES, PROTOCOLS},
 };
-use crate::base::{Kind, PeerId, frame};
-use crate::cluster::local::peer_limits::{PeerLimits, Permit};
-use crate::cluster::model::{Certificate, ClusterError, refused};
-use crate::net::{Class, Inbound, Stream};
+use crate::local::peer_limits::{PeerLimits, Permit};
+use crate::model::{Certificate, ClusterError, refused};
 
 /// Inbound streams that may wait to be served; more are reset.
 const ACCEPT_BACKLOG: usize = 64;
@@ -83,7 +84,7 @@ async fn serve(
         mut stream,
     } = inbound;
     let call = match protocol {
-        PROTOCOL => read(&mut stream, peer)
+        CLIENT_PROTOCOL => read(&mut stream, peer)
             .await
             .map(|call| CallWithLevel { level: 0, call }),
         _ => read(&mut stream, peer).await,
@@ -180,7 +181,7 @@ pub(super) fn too_many_calls() -> ClusterError {
 }
 
 /// Reads one frame of a call.
-pub(crate) async fn read<T: serde::de::DeserializeOwned>(
+pub async fn read<T: serde::de::DeserializeOwned>(
     stream: &mut Stream,
     peer: PeerId,
 ) -> Result<T, ClusterError> {
@@ -196,6 +197,6 @@ pub(crate) async fn read<T: serde::de::DeserializeOwned>(
 }
 
 /// The timeout for a response of the leader, and for its read barrier, without the round trips.
-pub(crate) fn status_limit(link: &Link) -> Duration {
+pub fn status_limit(link: &Link) -> Duration {
     Duration::from_millis(link.timing.unwrap_or_default().election_min_ms.max(1_000))
 }

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, Multiaddr, PeerId};
-use crate::cluster::model::{
+use ipfs_kit_base::{Cid, Multiaddr, PeerId};
+
+use crate::model::{
     Certificate, Fence, MasterInfo, Outcome, TaskId, TaskSpec, cluster_error::WireError,
 };
 
@@ -126,7 +127,7 @@ pub enum ToWorker {
 /// The first message to a worker: the same as in [`ToWorker`], whose variants cannot gain fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum HelloResponse {
+pub enum HelloResponse {
     Welcome {
         masters: Vec<MasterInfo>,
         /// The extra time that this leader adds to each lease.

@@ -5,23 +5,20 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::timeout_at;
 
-use super::rpc::{Call, CallWithLevel, MAX_ANSWER_BYTES, PROTOCOL, RpcRequest, RpcResponse};
-use crate::base::{PeerId, cbor, frame, time};
-use crate::cluster::{model::ClusterError, state::FEATURE_LEVEL};
-use crate::net::{Class, Net, NetError, Stream};
+use ipfs_kit_base::{PeerId, cbor, frame, time};
+use ipfs_kit_net::{Class, Net, NetError, Stream};
+
+use super::rpc::{CLIENT_PROTOCOL, Call, CallWithLevel, MAX_ANSWER_BYTES, RpcResponse};
+use crate::{model::ClusterError, state::FEATURE_LEVEL};
 
 /// Opens a stream to a member and sends the call.
-pub(crate) async fn send_call(
-    net: &Net,
-    peer: PeerId,
-    call: &Call,
-) -> Result<Stream, ClusterError> {
+pub async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<Stream, ClusterError> {
     let streams = net.streams();
-    let protocols = call.ask.protocols();
-    let (protocol, mut stream) = match streams.open(peer, protocols, Class::Control).await {
-        Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
-            // A daemon that is starting, or is no member, speaks neither version.
-            Box::pin(streams.open(peer, &[PROTOCOL], Class::Control)).await?;
+    let protocols = &[call.ask.protocol()];
+    let (_, mut stream) = match streams.open(peer, protocols, Class::Control).await {
+        Err(NetError::Unsupported { .. }) => {
+            // A daemon that is starting, or is no member, speaks no version.
+            Box::pin(streams.open(peer, &[CLIENT_PROTOCOL], Class::Control)).await?;
 
             // It may have begun to speak all versions between the two attempts.
             match Box::pin(streams.open(peer, protocols, Class::Control)).await {
@@ -32,16 +29,11 @@ pub(crate) async fn send_call(
         opened => opened?,
     };
 
-    match protocol {
-        PROTOCOL => frame::write(&mut stream, call).await?,
-        _ => {
-            let call = CallWithLevel {
-                level: FEATURE_LEVEL,
-                call,
-            };
-            frame::write(&mut stream, &call).await?;
-        }
-    }
+    let call = CallWithLevel {
+        level: FEATURE_LEVEL,
+        call,
+    };
+    frame::write(&mut stream, &call).await?;
     Ok(stream)
 }
 
@@ -64,23 +56,14 @@ pub(super) fn timed_call<'a>(
     limit: Duration,
 ) -> BoxFuture<'a, Result<(RpcResponse, Duration), ClusterError>> {
     Box::pin(async move {
-        let started = time::timer_now();
-        let deadline = started + limit;
+        let deadline = time::timer_now() + limit;
         let timed_out = |limit| ClusterError::Timeout {
             what: format!("a response from {peer}"),
             limit,
         };
 
-        let mut stream = match timeout_at(deadline, send_call(net, peer, call))
-            .await
-            .map_err(|_| timed_out(limit))?
-        {
-            // A master of a build without levels is in a cluster at level 0.
-            Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
-                return Ok((RpcResponse::Level(0), time::timer_now() - started));
-            }
-            sent => sent?,
-        };
+        let sending = timeout_at(deadline, send_call(net, peer, call));
+        let mut stream = sending.await.map_err(|_| timed_out(limit))??;
 
         let sent = time::timer_now();
         let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));

@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::Cid;
-use crate::dag::outline::{Children, Fingerprint};
+use ipfs_kit_base::{
+    Cid,
+    dag::outline::{Children, Fingerprint},
+};
 
 /// The most roots of one [`SpaceRequest::Verdicts`], and of [`Verdicts::uncopied`].
 pub const MAX_ROOTS: usize = 1_000;
@@ -31,13 +33,6 @@ pub enum SpaceRequest {
     Forgotten { after: Option<Cid> },
     /// From a master: makes these forgotten roots spare.
     ReleaseForgotten(Vec<Cid>),
-}
-
-impl SpaceRequest {
-    /// Whether protocol 1.4.0 lacks the request.
-    pub(super) fn needs_1_5(&self) -> bool {
-        !matches!(self, Self::Verdicts(_) | Self::Capacity | Self::Collect)
-    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

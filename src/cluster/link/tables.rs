@@ -3,12 +3,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Link, RpcRequest, RpcResponse, unexpected};
-use crate::base::Kind;
-use crate::cluster::model::{ClusterError, refused, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::{
-    Command, ROWS_LEVEL, StateError, legacy,
+use ipfs_kit_base::Kind;
+
+use super::{Link, RpcResponse, ask};
+use crate::model::{ClusterError, storage};
+use crate::raft::State;
+use crate::state::{
+    Command, StateError,
     rows::{Table, Write},
 };
 
@@ -17,68 +18,28 @@ const MAX_ATTEMPTS: usize = 16;
 /// The most rows in one response.
 const PAGE_SIZE: usize = 200;
 
-/// Answers [`RpcRequest::Rows`], with the [`legacy`] strings if the cluster still uses them.
+/// Answers `RpcRequest::Rows`.
 pub fn answer(state: &State, prefix: &str, from: &str) -> Result<RpcResponse, StateError> {
-    if state.level()? < ROWS_LEVEL {
-        let strings = state.strings()?;
-        // The strings may have been converted to rows during the read.
-        if state.level()? < ROWS_LEVEL {
-            return Ok(RpcResponse::Settings(strings));
-        }
-    }
-
     state.rows(prefix, from, PAGE_SIZE).map(RpcResponse::Rows)
 }
 
 impl Link {
-    /// Fetches the rows whose paths start with `prefix`, and possibly others. If they were decoded
-    /// from [`legacy`] strings, also returns the revision of the last string.
-    async fn fetch(
-        &self,
-        prefix: &str,
-        timeout: Duration,
-    ) -> Result<(Vec<Write>, Option<u64>), ClusterError> {
+    /// Fetches the rows whose paths start with `prefix`.
+    async fn fetch(&self, prefix: &str, timeout: Duration) -> Result<Vec<Write>, ClusterError> {
         let mut rows: Vec<Write> = Vec::new();
         loop {
             let from = rows
                 .last()
                 .map(|last| format!("{}\0", last.path))
                 .unwrap_or_default();
-            let request = RpcRequest::Rows {
-                prefix: prefix.into(),
-                from,
-            };
-            let response = match self.wait_for_leader(request.clone(), timeout).await {
-                Err(ClusterError::Outdated { .. }) => {
-                    let strings = self.wait_for_leader(RpcRequest::Settings, timeout).await?;
+            let page = self
+                .ask_next_leader(ask::Rows(prefix.into(), from), timeout)
+                .await?;
 
-                    // A newer leader may have answered, whose strings lack the rows.
-                    match self.wait_for_leader(request, timeout).await {
-                        Err(ClusterError::Outdated { .. }) => strings,
-                        response => response?,
-                    }
-                }
-                response => response?,
-            };
-
-            match response {
-                RpcResponse::Rows(page) if page.len() < PAGE_SIZE => {
-                    return Ok(([rows, page].concat(), None));
-                }
-                RpcResponse::Rows(page) => rows.extend(page),
-                RpcResponse::Settings(mut strings) => {
-                    strings.retain(|(name, ..)| {
-                        legacy::string_of(prefix).is_none_or(|wanted| wanted == *name)
-                    });
-                    for (name, text, _) in &strings {
-                        rows.extend(legacy::decode(name, text).map_err(storage)?);
-                    }
-                    return Ok((
-                        rows,
-                        Some(strings.last().map_or(0, |(.., revision)| *revision)),
-                    ));
-                }
-                _ => return Err(unexpected(self.peer)),
+            let is_last = page.len() < PAGE_SIZE;
+            rows.extend(page);
+            if is_last {
+                return Ok(rows);
             }
         }
     }
@@ -88,7 +49,7 @@ impl Link {
         &self,
         timeout: Duration,
     ) -> Result<BTreeMap<String, T::Row>, ClusterError> {
-        let (rows, _) = self.fetch(&T::path(""), timeout).await?;
+        let rows = self.fetch(&T::path(""), timeout).await?;
         T::decode(&rows).map_err(storage)
     }
 
@@ -98,7 +59,7 @@ impl Link {
         key: &str,
         timeout: Duration,
     ) -> Result<Option<T::Row>, ClusterError> {
-        let (rows, _) = self.fetch(&T::path(key), timeout).await?;
+        let rows = self.fetch(&T::path(key), timeout).await?;
         Ok(T::decode(&rows).map_err(storage)?.remove(key))
     }
 
@@ -112,7 +73,7 @@ impl Link {
     ) -> Result<R, ClusterError> {
         let path = T::path(key);
         for _ in 0..MAX_ATTEMPTS {
-            let (mut rows, legacy_revision) = self.fetch(&path, timeout).await?;
+            let rows = self.fetch(&path, timeout).await?;
             let before = T::decode(&rows).map_err(storage)?.remove(key);
 
             let mut row = before.clone();
@@ -132,29 +93,7 @@ impl Link {
                 ..T::write(key, row.as_ref())
             });
 
-            let command = if legacy_revision.is_some() {
-                let too_old = || {
-                    refused(
-                        Kind::Busy,
-                        "the cluster cannot store this until all its masters are upgraded",
-                    )
-                };
-                rows.retain(|row| {
-                    row.path != path && row.expires_ms.is_none_or(|end| now_ms < end)
-                });
-                let key = legacy::string_of(&path).ok_or_else(too_old)?;
-                let value = legacy::encode(&key, &[rows, writes].concat())
-                    .map_err(storage)?
-                    .ok_or_else(too_old)?;
-                Command::SetSetting {
-                    key,
-                    value,
-                    expect: legacy_revision,
-                }
-            } else {
-                Command::Write { writes, now_ms }
-            };
-
+            let command = Command::Write { writes, now_ms };
             match self.propose_once(command, timeout).await {
                 Err(ClusterError::Refused {
                     kind: Kind::Conflict,

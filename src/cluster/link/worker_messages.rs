@@ -1,12 +1,19 @@
-//! Sans-IO: requests about the handlers and inputs that members have.
+//! Sans-IO: requests about the handlers, inputs and tasks that members have.
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, PeerId};
-use crate::cluster::model::handlers::HandlerInfo;
+use ipfs_kit_base::{Cid, PeerId};
+
+use crate::model::{
+    TaskId,
+    handlers::HandlerInfo,
+    reports::{Dependents, DependentsQuery},
+};
 
 /// Most roots in [`WorkerRequest::Sizes`].
 pub const MAX_SIZES: usize = 256;
+/// Most tasks in [`WorkerRequest::Ended`].
+pub const MAX_ENDED: usize = 1_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -19,6 +26,16 @@ pub enum WorkerRequest {
     Sizes(Vec<Cid>),
     /// From a master: whether the called member stores a whole DAG.
     Holds(Cid),
+    /// From a master: the work and the data that depend on the called member.
+    Dependents(DependentsQuery),
+    /// To the leader: whether each of these tasks has ended. An unknown one has not.
+    Ended(Vec<TaskId>),
+}
+
+impl WorkerRequest {
+    pub(super) fn is_new(&self) -> bool {
+        matches!(self, WorkerRequest::Dependents(_) | WorkerRequest::Ended(_))
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,4 +45,7 @@ pub enum WorkerResponse {
     /// The sizes in bytes, in the order of the request.
     Sizes(Vec<Option<u64>>),
     Holds(bool),
+    Dependents(Dependents),
+    /// In the order of the request.
+    Ended(Vec<bool>),
 }

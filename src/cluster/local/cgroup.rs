@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 
 /// The folders of this process's memory group and of its ancestors, as far as they are mounted.
-pub fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
+pub(super) fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
     let has_memory = |list: &str| list.split(',').any(|word| word == "memory");
     // Each line of `/proc/self/cgroup` is `id:controllers:path`; v2 lists no controllers.
     let entries = || {
@@ -53,7 +53,7 @@ pub fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
 }
 
 /// Lowers the machine's total and free memory to what the tightest of `groups` allows.
-pub fn limit(groups: &[PathBuf], read: ReadFile<'_>, machine: (u64, u64)) -> (u64, u64) {
+pub(super) fn limit(groups: &[PathBuf], read: ReadFile<'_>, machine: (u64, u64)) -> (u64, u64) {
     groups.iter().fold(machine, |(total, free), group| {
         let number = |file: &str| read(&group.join(file)).trim().parse::<u64>().ok();
         let stats = read(&group.join("memory.stat"));

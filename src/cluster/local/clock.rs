@@ -1,4 +1,4 @@
-//! The cluster's time on this node, by the rules of [`clocks`](crate::cluster::model::clocks).
+//! The cluster's time on this node, by the rules of [`clocks`](crate::model::clocks).
 
 use std::{
     sync::{
@@ -11,9 +11,10 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use ipfs_kit_base::{PeerId, time};
+
 use super::boot_ms;
-use crate::base::{PeerId, time};
-use crate::cluster::model::{
+use crate::model::{
     clocks::{Clocks, LocalTime, MasterReading},
     steady_time::{Jump, SavedTime},
 };
@@ -51,11 +52,11 @@ impl Default for Clock {
 }
 
 impl Clock {
-    pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
+    pub fn clocks(&self) -> MutexGuard<'_, Clocks> {
         self.inner.clocks.lock()
     }
 
-    pub(crate) fn now(&self) -> LocalTime {
+    pub fn now(&self) -> LocalTime {
         let skipped_ms = self.inner.skipped_ms.load(Ordering::Relaxed);
         LocalTime {
             unix_ms: self.inner.wall.unix_ms() + skipped_ms,
@@ -84,7 +85,7 @@ impl Clock {
 
     /// The time by which a master deletes what has expired. It is the cluster's time, except after
     /// a jump or a long downtime.
-    pub(crate) fn confirmed_ms(&self) -> u64 {
+    pub fn confirmed_ms(&self) -> u64 {
         let (clocks, now) = self.observed();
         clocks
             .lagging_ms(now)
@@ -92,18 +93,18 @@ impl Clock {
     }
 
     /// The confirmed time, while it is behind the cluster's.
-    pub(crate) fn lagging_ms(&self) -> Option<u64> {
+    pub fn lagging_ms(&self) -> Option<u64> {
         let (clocks, now) = self.observed();
         clocks.lagging_ms(now)
     }
 
-    pub(crate) fn jump(&self) -> Option<Jump> {
+    pub fn jump(&self) -> Option<Jump> {
         let (clocks, now) = self.observed();
         clocks.jump(now)
     }
 
     /// What this master should keep across a restart.
-    pub(crate) fn saved(&self) -> Option<SavedTime> {
+    pub fn saved(&self) -> Option<SavedTime> {
         let (clocks, now) = self.observed();
         clocks.saved(now)
     }
@@ -126,12 +127,12 @@ impl Clock {
     }
 
     /// The log's time on other members, from the masters' responses.
-    pub fn masters_log_ms(&self) -> u64 {
+    pub(crate) fn masters_log_ms(&self) -> u64 {
         self.clocks().reported_log_ms(self.now())
     }
 
     /// Resets the clock for a new membership; see [`Clock::settled`].
-    pub(crate) fn begin(
+    pub fn begin(
         &self,
         own: bool,
         others: impl IntoIterator<Item = PeerId>,
@@ -143,7 +144,7 @@ impl Clock {
         self.inner.settled.send_replace(clocks.settled());
     }
 
-    pub(crate) fn record(&self, peer: PeerId, reading: Option<MasterReading>) {
+    pub fn record(&self, peer: PeerId, reading: Option<MasterReading>) {
         let mut clocks = self.clocks();
         clocks.record_sent(peer, reading, self.now().boot_ms);
         if clocks.settled() {
@@ -167,14 +168,13 @@ impl Clock {
         }
     }
 
-    /// The number of masters whose time is known.
-    #[cfg(test)]
+    /// For tests: the number of masters whose time is known.
     pub fn heard(&self) -> usize {
         self.clocks().masters_ahead_ms(self.now()).len()
     }
 
     /// For tests: pretends that `ms` more have passed, on the wall clock and on the boot clock.
-    pub(crate) fn set_skipped(&self, ms: u64) {
+    pub fn set_skipped(&self, ms: u64) {
         self.inner.skipped_ms.store(ms, Ordering::Relaxed);
     }
 

@@ -12,9 +12,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{HasKind, NodeId, PeerId, Role, cbor};
+
 use super::member_values::MemberValues;
-use crate::base::{HasKind, NodeId, Role, cbor};
-use crate::cluster::model::{
+use crate::model::{
     Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo, Token, timing::Timing,
 };
 
@@ -49,6 +50,15 @@ pub struct MemberFile {
     /// The ids that the cluster had under its earlier keys, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<ClusterId>,
+    /// On a restored master, until its first start: the masters of the backup.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<MasterInfo>,
+    /// On a restored master: a leader of the saved cluster that has kept it from starting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_for: Option<PeerId>,
+    /// Masters that have contradicted this member's leader, the latest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rivals: Vec<PeerId>,
 }
 
 /// A switch of roles that is not complete.
@@ -76,6 +86,9 @@ impl MemberFile {
             next: None,
             is_new: false,
             former: Vec::new(),
+            predecessors: Vec::new(),
+            refused_for: None,
+            rivals: Vec::new(),
         }
     }
 }
@@ -175,7 +188,7 @@ pub fn save(repo: &Path, file: &MemberFile) -> Result<(), ClusterError> {
 
 /// Saves a membership under a new key, which masters pass. A crash leaves both the old or both the
 /// new: [`load_key`] takes the key that belongs to the saved membership.
-pub fn save_with_key(
+pub(crate) fn save_with_key(
     repo: &Path,
     file: &MemberFile,
     key: Option<&ClusterKey>,
@@ -226,12 +239,12 @@ pub fn mark_log_ended(repo: &Path) -> Result<(), ClusterError> {
 }
 
 /// Whether the Raft log in `repo` is that of a membership that has ended.
-pub fn is_log_ended(repo: &Path) -> bool {
+pub(crate) fn is_log_ended(repo: &Path) -> bool {
     ended_path(repo).exists()
 }
 
 /// Removes the marker of [`mark_log_ended`], once the log is deleted.
-pub fn unmark_log_ended(repo: &Path) -> Result<(), ClusterError> {
+pub(crate) fn unmark_log_ended(repo: &Path) -> Result<(), ClusterError> {
     let path = ended_path(repo);
     fs::remove_file(&path)
         .and_then(|()| fs::File::open(folder(repo))?.sync_all())
@@ -266,8 +279,10 @@ pub fn save_key(repo: &Path, key: &ClusterKey) -> Result<(), ClusterError> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use ipfs_kit_base::Keypair;
+
     use super::*;
-    use crate::{base::Keypair, cluster::model::Subject};
+    use crate::model::Subject;
 
     fn sample() -> (ClusterKey, MemberFile) {
         let key = ClusterKey::from_seed([3; 32]);
@@ -293,10 +308,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(load(dir.path()).unwrap(), None);
         assert!(load_key(dir.path()).unwrap().is_none());
-        assert_eq!(
-            crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(),
-            None
-        );
 
         let (key, file) = sample();
         save_key(dir.path(), &key).unwrap();
@@ -304,10 +315,6 @@ mod tests {
         save(dir.path(), &file).unwrap();
 
         assert_eq!(load(dir.path()).unwrap(), Some(file));
-        assert_eq!(
-            crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(),
-            Some(Role::Worker)
-        );
         assert_eq!(load_key(dir.path()).unwrap().unwrap().id(), key.id());
         for path in [member_path(dir.path()), key_path(dir.path())] {
             assert_eq!(

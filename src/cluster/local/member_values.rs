@@ -7,9 +7,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::Kind;
+
 use super::member_file;
-use crate::base::Kind;
-use crate::cluster::model::ClusterError;
+use crate::model::ClusterError;
 
 /// The largest file, in bytes.
 const MAX_BYTES: u64 = 64 * 1024;

@@ -12,7 +12,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::cluster::model::{
+use crate::model::{
     TaskState,
     alerts::{ALL, Alert},
 };
@@ -153,7 +153,7 @@ impl ClusterMetrics {
     }
 
     /// Counts rows that the scheduler has read for an `event` or a `timer`.
-    pub(crate) fn scheduler_read(&self, cause: &'static str, rows: u64) {
+    pub fn scheduler_read(&self, cause: &'static str, rows: u64) {
         if rows > 0 {
             self.scheduler_rows
                 .get_or_create(&[("cause", cause)])
@@ -162,7 +162,7 @@ impl ClusterMetrics {
     }
 
     /// Records a task that has ended.
-    pub(crate) fn task_ended(&self, state: TaskState, duration: Duration) {
+    pub fn task_ended(&self, state: TaskState, duration: Duration) {
         self.tasks
             .0
             .get_or_create(&[("state", state.as_str())])
@@ -180,7 +180,7 @@ impl ClusterMetrics {
     }
 
     /// Adjusts the number of relayed connections: by 1 when one opens, by -1 when it closes.
-    pub fn relayed(&self, change: i64) {
+    pub(crate) fn relayed(&self, change: i64) {
         self.relayed.inc_by(change);
     }
 
@@ -191,7 +191,7 @@ impl ClusterMetrics {
     }
 
     /// Sets the alert `no-leader`, which every master reports, since there is no leader to do it.
-    pub(crate) fn no_leader(&self, is_open: bool) {
+    pub fn no_leader(&self, is_open: bool) {
         self.alerts
             .get_or_create(&[("name", NO_LEADER)])
             .set(is_open.into());
@@ -208,7 +208,6 @@ impl ClusterMetrics {
     }
 
     /// The number of messages of `topic` with this verdict.
-    #[cfg(test)]
     pub fn messages(&self, topic: &'static str, verdict: MessageVerdict) -> u64 {
         self.messages
             .get_or_create(&[("topic", topic), ("verdict", verdict.label())])
@@ -216,7 +215,6 @@ impl ClusterMetrics {
     }
 
     /// The number of inbound RPCs of `kind`.
-    #[cfg(test)]
     pub fn calls(&self, kind: &'static str) -> u64 {
         self.calls.get_or_create(&[("kind", kind)]).get()
     }

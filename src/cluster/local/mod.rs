@@ -12,17 +12,18 @@ pub mod privacy_marks;
 pub mod resources;
 pub mod round_trips;
 pub mod saved_time;
-pub mod seen_leechers;
+pub(crate) mod seen_leechers;
 
 use std::{path::PathBuf, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use ipfs_kit_base::{Tasks, time};
+use ipfs_kit_net::{Net, Privacy};
+use ipfs_kit_store::Repo;
+
 use super::model::timing::Timing;
-use crate::base::{Tasks, time};
-use crate::net::Net;
-use crate::store::Repo;
 use clock::Clock;
 use member_values::MemberValues;
 use metrics::ClusterMetrics;
@@ -40,6 +41,7 @@ pub struct Dependencies {
     pub net: Net,
     pub data: Arc<dyn DataPlane>,
     pub timing: Timing,
+    pub founding_privacy: Privacy,
     pub metrics: ClusterMetrics,
     pub clock: Clock,
     pub member_values: watch::Sender<MemberValues>,

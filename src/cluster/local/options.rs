@@ -5,16 +5,23 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::{Cid, PeerId};
-use crate::cluster::model::{
-    ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput,
-    setting::ClusterKey, store_usage::StoreUsage, timing::Timing,
+use ipfs_kit_base::{
+    Cid, PeerId,
+    dag::{outline::Children, parts::Part},
 };
-use crate::dag::{outline::Children, parts::Part};
-use crate::net::Net;
-use crate::store::{Repo, pins::TemporaryPin};
+use ipfs_kit_net::{Net, Privacy};
+use ipfs_kit_store::{Repo, pins::TemporaryPin};
 
-/// Options of [`Cluster::start`](crate::cluster::Cluster::start).
+use crate::model::{
+    ClusterError, Fence, Outcome, TaskId, TaskSpec,
+    handlers::HandlerInfo,
+    reports::{Dependents, DependentsQuery, TaskOutput},
+    setting::ClusterKey,
+    store_usage::StoreUsage,
+    timing::Timing,
+};
+
+/// Options of `Cluster::start`.
 #[derive(Clone)]
 pub struct ClusterOptions {
     /// The repo, which stores the membership.
@@ -25,6 +32,8 @@ pub struct ClusterOptions {
     pub data: Arc<dyn DataPlane>,
     /// The Raft timers of a cluster founded by this node.
     pub timing: Timing,
+    /// The privacy of a cluster founded by this node, unless its founder chooses one.
+    pub founding_privacy: Privacy,
 }
 
 /// A boxed future, as [`DataPlane`]'s methods return it.
@@ -71,7 +80,8 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Called when a worker starts. Only the attempts in `waiting` still have an outcome to report;
     /// the outputs of all others are unpinned.
     fn resume(&self, waiting: Vec<(TaskId, Fence)>) -> BoxFuture<'static, ()>;
-    /// Runs one attempt. After `assignment.cancel` it soon returns a retryable failure.
+    /// Runs one attempt. After `assignment.cancel` it returns a retryable failure, once the
+    /// attempt has stopped or its [grace](DataPlane::grace) is over.
     fn start(&self, assignment: Assignment) -> BoxFuture<'static, TaskOutcome>;
     /// The attempt's outcome is in the log: its output becomes a cluster pin. May be called again
     /// after a restart.
@@ -96,15 +106,27 @@ pub trait DataPlane: Send + Sync + 'static {
         })
     }
 
+    /// How long an attempt of this kind may continue when the node stops, and again after it has
+    /// been cancelled.
+    fn grace(&self, _kind: &str) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The work and the data that depend on this node.
+    fn dependents(
+        &self,
+        _query: DependentsQuery,
+    ) -> BoxFuture<'static, Result<Dependents, ClusterError>> {
+        Box::pin(async { Ok(Dependents::default()) })
+    }
+
     /// The entries that this node announces to the leader: its kinds, and the features that
     /// describe their handlers.
-    #[doc(hidden)]
     fn offers(&self) -> Vec<String> {
         self.kinds()
     }
 
     /// This node's handler of a kind, as it is now.
-    #[doc(hidden)]
     fn handler(&self, kind: String) -> BoxFuture<'static, Option<HandlerInfo>> {
         let handler = self.kinds().contains(&kind).then(|| HandlerInfo {
             slots: self.capacity(),
@@ -151,7 +173,6 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// As [`DataPlane::keep`], but refuses a DAG of more bytes than `quota` returns.
-    #[doc(hidden)]
     fn keep_within(
         &self,
         owner: String,
@@ -162,44 +183,37 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// A lower bound of the size of a DAG that was refused for exceeding its quota.
-    #[doc(hidden)]
     fn size_over_quota(&self, _cid: Cid) -> Option<u64> {
         None
     }
 
     /// The size that the root of a DAG declares. Fetches the root.
-    #[doc(hidden)]
     fn declared_size(&self, _cid: Cid) -> BoxFuture<'static, Option<u64>> {
         Box::pin(async { None })
     }
 
     /// A lower bound of a DAG's size that exceeds `limit`; `None` if the DAG may be within the
     /// limit.
-    #[doc(hidden)]
     fn size_above(&self, _cid: Cid, _limit: u64) -> BoxFuture<'static, Option<u64>> {
         Box::pin(async { None })
     }
 
     /// The parts of a node that is too large to be copied whole, or why it cannot be read.
-    #[doc(hidden)]
     fn cut(&self, _node: Cid, _part_bytes: u64) -> BoxFuture<'static, Result<Vec<Part>, String>> {
         Box::pin(async { Err("this node stores no content".into()) })
     }
 
     /// Stores the manifest of a part from [`DataPlane::cut`], if the node can be fetched.
-    #[doc(hidden)]
     fn build_manifest(&self, _node: Cid, _part: Part) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
 
     /// Whether this member has only a part of a DAG, from a copy that is unfinished or did not fit.
-    #[doc(hidden)]
     fn is_leftover(&self, _cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
         Box::pin(async { Ok(false) })
     }
 
     /// Protects the stored blocks of these DAGs, even from a garbage collection in progress.
-    #[doc(hidden)]
     fn guard(
         &self,
         _roots: Vec<Cid>,
@@ -208,13 +222,11 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// The children of a block, if it is stored.
-    #[doc(hidden)]
     fn stored_children(&self, _cid: Cid) -> BoxFuture<'static, Result<Children, ClusterError>> {
         Box::pin(async { Ok(None) })
     }
 
     /// The children of each block that peers send within `timeout`. The blocks are not stored.
-    #[doc(hidden)]
     fn fetch_children(
         &self,
         cids: Vec<Cid>,
@@ -224,13 +236,11 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// Measures the classes of the stored blocks.
-    #[doc(hidden)]
     fn store_usage(&self) -> BoxFuture<'static, Result<StoreUsage, ClusterError>> {
         Box::pin(async { Ok(StoreUsage::default()) })
     }
 
     /// Collects garbage, and returns the number of removed blocks.
-    #[doc(hidden)]
     fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {
         Box::pin(async { Ok(0) })
     }
@@ -246,7 +256,6 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// The bytes that [`DataPlane::keep`] has fetched since this node started.
-    #[doc(hidden)]
     fn copied_bytes(&self) -> u64 {
         0
     }
@@ -289,7 +298,6 @@ pub trait DataPlane: Send + Sync + 'static {
 
     /// The roots of this member's copies and results that contain `cid` below them; `None` if they
     /// cannot be read.
-    #[doc(hidden)]
     fn roots_above(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<Cid>>> {
         let _ = cid;
         Box::pin(async { Some(Vec::new()) })
@@ -297,7 +305,6 @@ pub trait DataPlane: Send + Sync + 'static {
 
     /// The buckets to which this member has archived blocks of a DAG; `None` if they cannot be
     /// read.
-    #[doc(hidden)]
     fn buckets_of(&self, _cid: Cid) -> BoxFuture<'static, Option<Vec<String>>> {
         Box::pin(async { Some(Vec::new()) })
     }

@@ -9,7 +9,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::base::PeerId;
+use ipfs_kit_base::PeerId;
 
 /// The limit of one peer's streams that have not presented a certificate yet.
 const MAX_UNAUTHENTICATED_PER_PEER: usize = 64;
@@ -18,7 +18,7 @@ const MAX_UNAUTHENTICATED: usize = 256;
 
 /// Counts permits for each peer.
 #[derive(Debug)]
-pub(crate) struct PeerLimits {
+pub struct PeerLimits {
     /// The limit of one unauthenticated peer.
     per_peer: usize,
     /// The limit of all unauthenticated peers together, and of each member.
@@ -34,7 +34,7 @@ struct InUse {
 
 /// The right to one stream or call, released when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Permit {
+pub struct Permit {
     limits: Arc<PeerLimits>,
     peer: PeerId,
     unauthenticated: bool,

@@ -9,8 +9,9 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::base::{PeerId, time};
-use crate::cluster::model::round_trip::RoundTrip;
+use ipfs_kit_base::{PeerId, time};
+
+use crate::model::round_trip::RoundTrip;
 
 /// The most peers that are remembered.
 const MAX_PEERS: usize = 128;
@@ -53,7 +54,7 @@ impl RoundTrips {
     }
 
     /// The time that the network may add to a call to any of `peers`.
-    pub fn call_delay(&self, peers: impl IntoIterator<Item = PeerId>) -> Duration {
+    pub(crate) fn call_delay(&self, peers: impl IntoIterator<Item = PeerId>) -> Duration {
         let delay = ROUND_TRIPS_PER_CALL * self.longest(peers);
         DELAY_STEP * delay.div_duration_f64(DELAY_STEP) as u32
     }
@@ -64,7 +65,7 @@ impl RoundTrips {
     }
 
     /// When `peer` last answered.
-    pub fn measured_at(&self, peer: &PeerId) -> Option<Instant> {
+    pub(crate) fn measured_at(&self, peer: &PeerId) -> Option<Instant> {
         self.0.lock().get(peer).map(RoundTrip::measured_at)
     }
 }

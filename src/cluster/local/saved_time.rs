@@ -1,13 +1,14 @@
-//! The file in which a master keeps its [confirmed time](crate::cluster::model::steady_time).
+//! The file in which a master keeps its [confirmed time](crate::model::steady_time).
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
+use ipfs_kit_base::cbor;
+
 use super::member_file;
-use crate::base::cbor;
-use crate::cluster::model::{ClusterError, steady_time::SavedTime};
+use crate::model::{ClusterError, steady_time::SavedTime};
 
 const MAX_FILE_BYTES: usize = 1024;
 
@@ -16,10 +17,10 @@ pub(super) fn path(repo: &Path) -> PathBuf {
 }
 
 /// `None` if the file is missing or damaged: the master then takes its clock to be right.
-pub(crate) fn load(repo: &Path) -> Option<SavedTime> {
+pub fn load(repo: &Path) -> Option<SavedTime> {
     cbor::from_slice(&fs::read(path(repo)).ok()?, MAX_FILE_BYTES).ok()
 }
 
-pub(crate) fn save(repo: &Path, time: SavedTime) -> Result<(), ClusterError> {
+pub fn save(repo: &Path, time: SavedTime) -> Result<(), ClusterError> {
     member_file::write(&path(repo), &cbor::to_vec(&time))
 }

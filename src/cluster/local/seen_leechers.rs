@@ -5,11 +5,12 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use ipfs_kit_base::PeerId;
+
 use super::boot_ms;
-use crate::base::PeerId;
 
 /// The limit of remembered leechers. Beyond it, the least recently seen one is evicted.
-pub const MAX_LEECHERS: usize = 20_000;
+pub(crate) const MAX_LEECHERS: usize = 20_000;
 /// How long a leecher is remembered without a connection or a call.
 const SIGHTING_TTL_MS: u64 = 600_000;
 

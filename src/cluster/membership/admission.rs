@@ -3,30 +3,28 @@
 
 use std::sync::Arc;
 
-use super::{Members, leechers, readmission, tokens};
-use crate::base::{
+use ipfs_kit_base::{
     Kind, Multiaddr, NodeId, PeerId, Role, frame, random,
     retry::{self, Retry},
 };
-use crate::cluster::link::{
+use ipfs_kit_net::Stream;
+
+use super::{Members, leechers, readmission, tokens};
+use crate::link::upgrade::OUTDATED;
+use crate::link::{
     LOG_TIMEOUT, Link, Master, Response, RpcResponse,
     member_messages::Credentials,
     rpc::{Admission, JoinRequest, MAX_ADDRS},
     server::read,
 };
-use crate::cluster::model::{
+use crate::model::{
     Certificate, ClusterError, MasterInfo, MemberInfo, Subject, cert::CERTIFICATE_MS,
-    cluster_error::REMOVED, refused, storage, token::TokenProof,
+    cluster_error::MemberName, refused, storage, token::TokenProof,
 };
-use crate::cluster::state::{Command, FIRST_EPOCH, PRIVACY_LEVEL, REKEY_LEVEL, Reply};
-use crate::net::Stream;
-
-/// The message with which a private cluster refuses a release without privacy.
-pub(crate) const OUTDATED: &str = "the cluster is private, and this node's ipfs-kit would serve \
- content to every peer; upgrade it";
+use crate::state::{Command, FIRST_EPOCH, OLDEST_LEVEL, Reply};
 
 /// Serves a join: challenges the node to prove its token, admits it and issues its certificate.
-pub(crate) async fn join(
+pub async fn join(
     link: &Arc<Link>,
     peer: PeerId,
     level: u32,
@@ -49,6 +47,7 @@ pub(crate) async fn join(
     let challenge = RpcResponse::Challenge {
         certificate: link.certificate(),
         nonce,
+        former: link.former.clone(),
     };
     frame::write(stream, &challenge).await?;
 
@@ -61,12 +60,8 @@ pub(crate) async fn join(
         request.role,
         link.clock.now_ms(),
     )?;
-    if tokens::is_revoked(link, master.raft.state(), &proof.id, request.role).await? {
-        return Err(refused(
-            Kind::Denied,
-            "the join token was revoked; create a new one with `ipfs-kit cluster token create`",
-        ));
-    }
+    link.await_conversion().await?;
+    tokens::check_admits(link, master.raft.state(), &proof.id, peer, request.role).await?;
 
     // A master with an older build could not read the log. If it is admitted just before the level
     // rises, it stops at that entry.
@@ -80,10 +75,10 @@ pub(crate) async fn join(
 
     // Pubsub clients name no level.
     let is_client = level == 0 && request.role == Role::Leecher;
-    let must_be_private = link.net.filter().is_private() && !is_client;
-    if must_be_private && level < PRIVACY_LEVEL {
+    if !is_client && level < OLDEST_LEVEL {
         return Err(refused(Kind::Denied, OUTDATED));
     }
+    let must_be_private = link.net.filter().is_private() && !is_client;
 
     request.addrs.truncate(MAX_ADDRS);
     let JoinRequest {
@@ -132,7 +127,7 @@ pub(crate) async fn join(
         cluster_key,
         timing: link.timing,
     };
-    if !link.former.is_empty() && level >= REKEY_LEVEL {
+    if !link.former.is_empty() && !is_client {
         let former = link.former.clone();
         return Ok(RpcResponse::AdmittedRekeyed {
             credentials: Box::new(Credentials { admission, former }),
@@ -186,21 +181,9 @@ async fn admit(
     }
 }
 
-/// In a private cluster, refuses a daemon whose release would disclose CIDs. Level 0 passes,
-/// because calls of the first protocol version carry no level.
-pub(crate) fn refuse_outdated(link: &Link, level: u32) -> Result<(), ClusterError> {
-    if (1..PRIVACY_LEVEL).contains(&level) && link.net.filter().is_private() {
-        return Err(refused(Kind::Denied, OUTDATED));
-    }
-    Ok(())
-}
-
 /// On a master, refuses the verified certificate of a removed member. Other members are recorded
 /// for the roster.
-pub(crate) async fn refuse_removed(
-    link: &Arc<Link>,
-    from: &Certificate,
-) -> Result<(), ClusterError> {
+pub async fn refuse_removed(link: &Arc<Link>, from: &Certificate) -> Result<(), ClusterError> {
     let removed = match (&link.master, from.node) {
         (Some(master), Some(node)) => {
             let state = master.raft.state();
@@ -215,7 +198,8 @@ pub(crate) async fn refuse_removed(
         (None, _) => false,
     };
     if removed {
-        return Err(refused(Kind::Denied, format!("{}{REMOVED}", from.peer)));
+        let member = MemberName::Peer(from.peer);
+        return Err(ClusterError::Removed { member });
     }
 
     link.note_member(from);
@@ -231,7 +215,7 @@ async fn is_of_another_log(master: &Master, node: NodeId) -> Result<bool, Cluste
 }
 
 /// Answers a member's heartbeat with the list of masters, and with a new certificate if one is due.
-pub(crate) fn hello(
+pub fn hello(
     link: &Arc<Link>,
     members: &Members,
     from: &Certificate,

@@ -7,14 +7,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use ipfs_kit_base::{PeerId, Role, id_text};
+
 use super::facts;
-use crate::base::{PeerId, Role, id_text};
-use crate::cluster::link::{LOG_TIMEOUT, Link, REQUEST_TIMEOUT};
-use crate::cluster::local::seen_leechers::MAX_LEECHERS;
-use crate::cluster::model::{ClusterError, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::{
-    AUTHORS_LEVEL, Command, ROWS_LEVEL,
+use crate::link::upgrade;
+use crate::link::{LOG_TIMEOUT, Link, REQUEST_TIMEOUT};
+use crate::local::seen_leechers::MAX_LEECHERS;
+use crate::model::{ClusterError, storage};
+use crate::raft::State;
+use crate::state::{
+    Command,
     admission::{LeecherContact, LeecherContacts, RemovedLeechers},
     rows::Table,
 };
@@ -75,10 +77,10 @@ pub async fn run(link: Arc<Link>) {
 
 /// Writes rows that are missing or outdated. Returns whether there was nothing to do.
 async fn record(link: &Link) -> Result<bool, ClusterError> {
-    let state = link.master("record leechers")?.raft.state();
+    let raft = &link.master("record leechers")?.raft;
+    let state = raft.state();
     let recent = recent(link);
-    let level = state.level().map_err(storage)?;
-    if recent.is_empty() || level < ROWS_LEVEL {
+    if recent.is_empty() || !upgrade::is_converted(raft) {
         return Ok(recent.is_empty());
     }
 
@@ -89,7 +91,6 @@ async fn record(link: &Link) -> Result<bool, ClusterError> {
         .map_err(storage)?;
     known.retain(|_, row| now_ms < row.expires_ms);
 
-    let follows_role = level >= AUTHORS_LEVEL;
     let mut writes = Vec::new();
     for (peer, seen) in recent {
         let key = peer.to_string();
@@ -101,12 +102,12 @@ async fn record(link: &Link) -> Result<bool, ClusterError> {
 
         let is_outdated = row.seen_ms / DAY_MS < seen.seen_ms / DAY_MS
             || row.expires_ms < seen.expires_ms
-            || (follows_role && !row.follows_role);
+            || !row.follows_role;
         if is_outdated {
             let row = LeecherContact {
                 seen_ms: seen.seen_ms,
                 expires_ms: row.expires_ms.max(seen.expires_ms),
-                follows_role,
+                follows_role: true,
             };
             writes.push(LeecherContacts::write(&key, Some(&row)));
         }
@@ -142,7 +143,7 @@ pub(super) async fn forget(link: &Link, state: &State, peer: PeerId) -> Result<(
 }
 
 /// Asks the leader whether `peer` is a leecher that has not been removed, although it may be off.
-pub(crate) async fn is_recorded(link: &Link, peer: PeerId) -> Result<bool, ClusterError> {
+pub async fn is_recorded(link: &Link, peer: PeerId) -> Result<bool, ClusterError> {
     let key = peer.to_string();
     let Some(contact) = link.row::<LeecherContacts>(&key, LOOKUP_TIMEOUT).await? else {
         return Ok(false);
@@ -153,7 +154,7 @@ pub(crate) async fn is_recorded(link: &Link, peer: PeerId) -> Result<bool, Clust
 }
 
 /// The current leechers, and whether the table is full, so that some may be missing.
-pub(crate) async fn list(link: &Link) -> Result<(BTreeMap<PeerId, Leecher>, bool), ClusterError> {
+pub async fn list(link: &Link) -> Result<(BTreeMap<PeerId, Leecher>, bool), ClusterError> {
     let (mut recorded, removed, facts) = tokio::try_join!(
         link.rows::<LeecherContacts>(REQUEST_TIMEOUT),
         link.rows::<RemovedLeechers>(REQUEST_TIMEOUT),

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::NodeId;
+use ipfs_kit_base::NodeId;
 
 /// A member silent this long is suspect and gets no new tasks.
-pub const SUSPECT_MS: u64 = 3_000;
+pub(crate) const SUSPECT_MS: u64 = 3_000;
 /// A member silent this long is lost, and its tasks are assigned again.
 pub const LOST_MS: u64 = 10_000;
 /// The longest gap between two ticks of the leader that counts in full as silence of the members.
@@ -96,7 +96,7 @@ impl FailureDetector {
 
     /// Records that the leader is running. A leader that is paused or short of CPU hears members
     /// late, so a long gap between ticks does not count as their silence.
-    pub(crate) fn tick(&mut self, now_ms: u64) {
+    pub fn tick(&mut self, now_ms: u64) {
         let Some(before_ms) = self.ticked_ms.replace(now_ms) else {
             return;
         };
@@ -112,7 +112,7 @@ impl FailureDetector {
     }
 
     /// All the time that has not counted as silence, with that of a tick that is overdue now.
-    pub(crate) fn own_delay_ms(&self, now_ms: u64) -> u64 {
+    pub fn own_delay_ms(&self, now_ms: u64) -> u64 {
         let gap_ms = now_ms.saturating_sub(self.ticked_ms.unwrap_or(now_ms));
         self.paused_ms + gap_ms.saturating_sub(MAX_GAP_MS)
     }

@@ -9,10 +9,11 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::error::RecvError;
 
+use ipfs_kit_base::Multiaddr;
+use ipfs_kit_net::{Net, PeerEvent, rendezvous_key};
+
 use super::meeting;
-use crate::base::Multiaddr;
-use crate::cluster::{link::Link, model::ClusterId};
-use crate::net::{Net, PeerEvent, rendezvous_key};
+use crate::{link::Link, model::ClusterId};
 
 /// How long a member must not have reached a master before it looks for others.
 const SEARCH_DELAY: Duration = Duration::from_secs(30);
@@ -69,7 +70,10 @@ pub async fn look(link: Arc<Link>) {
             continue;
         }
 
-        let found = find(&link.net, &link.cluster, SEARCH_TIMEOUT).await;
+        let mut found = find(&link.net, &link.cluster, SEARCH_TIMEOUT).await;
+        for rival in link.remembered_rivals() {
+            found.retain(|addr| *addr != meeting::address_of(rival));
+        }
         if !found.is_empty()
             && let Err(error) = meeting::meet(&link, found).await
         {

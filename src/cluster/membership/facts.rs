@@ -7,19 +7,22 @@ use std::{
     time::Duration,
 };
 
+use ipfs_kit_base::{Kind, NodeId, PeerId, Role, cbor, id_text, units::plural};
+
 use super::{leechers, manage, readmission};
-use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text, units::plural};
-use crate::cluster::link::{
-    LOG_TIMEOUT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
-    unexpected,
+use crate::link::{
+    LOG_TIMEOUT, Link, Response, RpcResponse, member_messages::MembersRequest, unexpected,
 };
-use crate::cluster::model::{Certificate, ClusterError, MemberState, refused, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::{
-    Command, ROWS_LEVEL,
-    admission::Cause,
-    facts::{Facts, MemberFacts},
-    rows::Table,
+use crate::model::{Certificate, ClusterError, MemberState, refused, storage};
+use crate::raft::State;
+use crate::{
+    link::ask,
+    state::{
+        Command,
+        admission::Cause,
+        facts::{Facts, MemberFacts},
+        rows::Table,
+    },
 };
 
 /// How often a member repeats its facts, in milliseconds.
@@ -36,7 +39,7 @@ const LEECHER_NAME_TTL_DAYS: u64 = 3;
 const MAX_SUGGESTED_PEERS: usize = 5;
 
 /// Answers a member, on a master; `copies` is the number that pins have by default.
-pub(crate) async fn answer(
+pub async fn answer(
     link: &Arc<Link>,
     from: &Certificate,
     request: MembersRequest,
@@ -107,12 +110,6 @@ async fn record(
         return Err(refused(
             Kind::Invalid,
             format!("the name is invalid, or the labels exceed {MAX_FACTS_BYTES} bytes"),
-        ));
-    }
-    if state.level().map_err(storage)? < ROWS_LEVEL {
-        return Err(refused(
-            Kind::Conflict,
-            "the cluster cannot store names until all its masters are upgraded",
         ));
     }
 
@@ -222,15 +219,13 @@ async fn remove_predecessor(
 }
 
 /// The facts of all members, from any master.
-pub(crate) async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, ClusterError> {
-    let request = RpcRequest::Members(MembersRequest::List);
-    let response = link.call_any_master(request, LIST_TIMEOUT).await?;
-    payload!(link, Members, response)
+pub async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, ClusterError> {
+    link.ask_master(ask::Members, LIST_TIMEOUT).await
 }
 
 /// The member with this name, or whose peer ID begins so. A leecher's name counts only if no master
 /// or worker has it.
-pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterError> {
+pub async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterError> {
     let is_prefix = Facts::is_peer_prefix(name);
     if !is_prefix && let Ok(peer) = id_text::decode(name) {
         return Ok(peer);

@@ -9,14 +9,18 @@ use std::{sync::Arc, time::Duration};
 use futures::{StreamExt, future::join_all};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{admission, relay};
-use crate::base::{
+use ipfs_kit_base::{
     Kind, Multiaddr, OrderBy, PeerId, Role, random,
     retry::{self, Retry},
 };
-use crate::cluster::link::{Link, Response, RpcRequest, RpcResponse, rpc::MAX_ADDRS, unexpected};
-use crate::cluster::local::peer_limits::PeerLimits;
-use crate::cluster::model::{Certificate, ClusterError, MemberState, view::ShownState};
+
+use super::{admission, relay};
+use crate::link::{Link, Response, RpcRequest, RpcResponse, rpc::MAX_ADDRS, unexpected};
+use crate::local::peer_limits::PeerLimits;
+use crate::{
+    link::ask,
+    model::{Certificate, ClusterError, MemberState, view::ShownState},
+};
 
 /// The limit of concurrent introductions that this member requests.
 const MAX_OUTBOUND: usize = 32;
@@ -39,7 +43,7 @@ const WIDEN_COOLDOWN_PER_MEMBER: Duration = Duration::from_millis(200);
 const MIN_WIDEN_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// Creates the concurrency limits for [`meet`].
-pub(crate) fn inbound_limits() -> Arc<PeerLimits> {
+pub fn inbound_limits() -> Arc<PeerLimits> {
     PeerLimits::new(MAX_INBOUND_PER_PEER, MAX_INBOUND)
 }
 
@@ -75,10 +79,7 @@ pub async fn widen(link: Arc<Link>) {
 
     loop {
         peers.more_wanted().await;
-        let Ok(RpcResponse::Status(status)) = link
-            .call_any_master(RpcRequest::Status, 2 * CALL_TIMEOUT)
-            .await
-        else {
+        let Ok(status) = link.ask_master(ask::Status, 2 * CALL_TIMEOUT).await else {
             retry.wait().await;
             continue;
         };
@@ -173,7 +174,7 @@ async fn connect(
 }
 
 /// On a master: introduces the caller and `peer` to each other.
-pub(crate) async fn introduce(
+pub async fn introduce(
     link: &Arc<Link>,
     from: &Certificate,
     peer: PeerId,
@@ -219,7 +220,7 @@ pub(crate) async fn introduce(
 }
 
 /// On the member that a master has called: starts to connect to `peer`.
-pub(crate) fn meet(
+pub fn meet(
     link: &Arc<Link>,
     meetings: &Arc<PeerLimits>,
     from: &Certificate,

@@ -5,26 +5,27 @@ use std::time::Duration;
 
 use futures::StreamExt;
 
-use super::discovery;
-use crate::base::{
+use ipfs_kit_base::{
     HasKind, Kind, Multiaddr, PeerId, Role, frame,
     retry::{self, Retry},
 };
-use crate::cluster::link::{
+use ipfs_kit_net::{Net, NetError};
+
+use super::discovery;
+use crate::link::{
     RpcRequest, RpcResponse, clock,
     rpc::{self, Admission, Call, JoinRequest, read_answer},
     unexpected,
 };
-use crate::cluster::local::{clock::Clock, member_file::MemberFile};
-use crate::cluster::model::{
+use crate::local::{clock::Clock, member_file::MemberFile};
+use crate::model::{
     CertError, ClusterError, ClusterId, ClusterKey, MasterInfo, Token, TokenError,
-    clocks::MAX_SKEW_MS,
+    clocks::MAX_SKEW_MS, refused,
 };
-use crate::net::{Net, NetError};
 
 /// The timeout of a join. A process that has to exit after a failed join still does so within ten
 /// seconds.
-pub const JOIN_LIMIT: Duration = Duration::from_millis(6_500);
+pub(crate) const JOIN_LIMIT: Duration = Duration::from_millis(6_500);
 /// The timeout for dialling one address.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for the response of one member.
@@ -48,13 +49,15 @@ pub struct Joined {
 
 /// Joins through the first of `addrs` that admits the node; all are dialled at once. Other members
 /// redirect to the masters. If a member fails during the join, the join is retried until
-/// [`JOIN_LIMIT`], also with the masters that the DHT knows.
+/// [`JOIN_LIMIT`], also with the masters that the DHT knows. A node that is `confined_to` a cluster
+/// joins no other.
 pub async fn join(
     net: &Net,
     clock: &Clock,
     addrs: Vec<Multiaddr>,
     token: &Token,
     request: JoinRequest,
+    confined_to: Option<ClusterId>,
 ) -> Result<Joined, ClusterError> {
     // An expired token is an error only if no master finds this node's clock wrong.
     let expired = match token.check(request.role, clock.own_ms()) {
@@ -68,6 +71,7 @@ pub async fn join(
         clock,
         token,
         request,
+        confined_to,
         errors: Vec::new(),
         interrupted: false,
     };
@@ -93,6 +97,7 @@ struct Joining<'a> {
     clock: &'a Clock,
     token: &'a Token,
     request: JoinRequest,
+    confined_to: Option<ClusterId>,
     errors: Vec<String>,
     /// Whether a member has failed after it was reached. Then the address is right, and a retry may
     /// succeed.
@@ -159,7 +164,7 @@ impl Joining<'_> {
 
                 let attempt = async {
                     check_clock(net, clock, peer, token, self.request.role).await?;
-                    ask(net, clock, peer, token, &self.request).await
+                    ask(net, clock, peer, token, &self.request, self.confined_to).await
                 };
                 match tokio::time::timeout(ADMIT_TIMEOUT, attempt).await {
                     Ok(Ok(Attempt::Joined(joined))) => return Ok(Some(*joined)),
@@ -254,10 +259,20 @@ pub async fn check_certificate(
     reading.map_or(checked, |reading| check(reading.cluster_ms))
 }
 
+/// The error for a node that would bring the content of its former private cluster into another.
+pub fn refusal_of_content_from(former: ClusterId) -> ClusterError {
+    let message = format!(
+        "this repo has content of the private cluster {former}, which the members of another \
+         cluster could read. Use a new repo, or allow it with \
+         `ipfs-kit config set cluster.bring_from {former}` and start the daemon again"
+    );
+    refused(Kind::Conflict, message)
+}
+
 /// Whether every other member would refuse the join as well.
 fn is_final_refusal(e: &ClusterError) -> bool {
     match e {
-        ClusterError::Token(_) | ClusterError::Clock { .. } => true,
+        ClusterError::Token(_) | ClusterError::Clock { .. } | ClusterError::Removed { .. } => true,
         ClusterError::Refused { kind, .. } => {
             matches!(kind, Kind::Denied | Kind::Invalid | Kind::Conflict)
         }
@@ -278,6 +293,7 @@ async fn ask(
     peer: PeerId,
     token: &Token,
     request: &JoinRequest,
+    confined_to: Option<ClusterId>,
 ) -> Result<Attempt, ClusterError> {
     let call = Call {
         certificate: None,
@@ -290,8 +306,12 @@ async fn ask(
         }
         sent => sent?,
     };
-    let (certificate, nonce) = match read_answer(&mut stream, peer).await? {
-        RpcResponse::Challenge { certificate, nonce } => (certificate, nonce),
+    let (certificate, nonce, former_ids) = match read_answer(&mut stream, peer).await? {
+        RpcResponse::Challenge {
+            certificate,
+            nonce,
+            former,
+        } => (certificate, nonce, former),
         RpcResponse::Elsewhere { masters, .. } => return Ok(Attempt::Redirected(masters)),
         _ => return Err(unexpected(peer)),
     };
@@ -307,6 +327,9 @@ async fn ask(
     }
     certificate.verify_shown_by(peer, &token.cluster, clock.own_ms())?;
     certificate.require(Role::Master)?;
+    if let Some(own) = confined_to.filter(|own| *own != cluster && !former_ids.contains(own)) {
+        return Err(refusal_of_content_from(own));
+    }
 
     let proof = token.prove(&net.local_peer(), &request.storage_id, &nonce);
     frame::write(&mut stream, &proof).await?;

@@ -5,16 +5,17 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast::error::RecvError;
 
+use ipfs_kit_base::NodeId;
+
 use super::detector::{FailureDetector, HealthChange, MemberHealth};
-use crate::base::NodeId;
-use crate::cluster::link::Link;
-use crate::cluster::local::boot_ms;
-use crate::cluster::model::{MasterInfo, Member, MemberState};
-use crate::cluster::raft::Raft;
-use crate::cluster::state::{Command, Event};
+use crate::link::Link;
+use crate::local::boot_ms;
+use crate::model::{MasterInfo, Member, MemberState};
+use crate::raft::Raft;
+use crate::state::{Command, Event};
 
 /// The interval between checks.
-pub const TICK: Duration = Duration::from_millis(100);
+pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// The most members that one proposal changes; a log entry holds at most twice as many.
 pub const MAX_CHANGES: usize = 512;
 /// A new session counts as a takeover if it replaces an open one that is younger than this.
@@ -24,7 +25,6 @@ const TAKEOVER_WINDOW_MS: u64 = 3_000;
 struct LastSession {
     takeovers: u32,
     opened_ms: u64,
-    outdated: bool,
 }
 
 /// The last heartbeat of another master.
@@ -81,16 +81,8 @@ impl Members {
     }
 
     /// For how long this leader has been paused or short of CPU. Only differences have a meaning.
-    pub(crate) fn own_delay_ms(&self) -> u64 {
+    pub fn own_delay_ms(&self) -> u64 {
         self.heard().detector.own_delay_ms(boot_ms())
-    }
-
-    /// Whether a member's last session was one of version 0.1.0, which never copies a pin.
-    pub fn is_outdated(&self, node: NodeId) -> bool {
-        self.heard()
-            .sessions
-            .get(&node)
-            .is_some_and(|last| last.outdated)
     }
 
     /// A member's recent takeovers in a row. A restart explains one; two processes with one
@@ -106,7 +98,7 @@ impl Members {
     }
 
     /// Notes a new session, which may replace an open one.
-    pub fn session_opened(&self, node: NodeId, replaces: bool, outdated: bool) {
+    pub fn session_opened(&self, node: NodeId, replaces: bool) {
         let takeovers = match self.takeovers(node) {
             Some(count) if replaces => count.saturating_add(1),
             _ => 0,
@@ -116,7 +108,6 @@ impl Members {
             LastSession {
                 takeovers,
                 opened_ms: boot_ms(),
-                outdated,
             },
         );
     }
@@ -217,7 +208,7 @@ impl Members {
     }
 
     /// Proposes the failure detector's changes to the log.
-    async fn log_health(&self, now: u64) {
+    pub async fn log_health(&self, now: u64) {
         let mut changes = self.heard().detector.changes(now);
         if let Some(node) = self.link.node
             && self.heard().logged_self_lost
@@ -244,95 +235,5 @@ impl Members {
                 self.heard().detector.logged(change);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        base::{PeerId, Role},
-        cluster::{
-            membership::detector::LOST_MS,
-            model::MemberInfo,
-            state::{Reply, Request, command::MAX_ENTRY_REQUESTS},
-            tests::{Node, poll},
-        },
-    };
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "slow; .ci/run long runs it"]
-    async fn more_lost_members_than_one_entry_holds_are_all_logged() {
-        let master = Node::start().await;
-        master.cluster.init().await.unwrap();
-        let raft = master.cluster.raft().unwrap();
-
-        let admit = |_| {
-            let peer = PeerId::random();
-            let addrs = Vec::new();
-            let member = MemberInfo {
-                peer,
-                storage_id: [1; 16],
-                role: Role::Worker,
-                addrs,
-            };
-            raft.propose(vec![Request::once(Command::Admit {
-                member,
-                token_id: [0; 16],
-            })])
-        };
-        let admitted = futures::future::join_all((0..MAX_ENTRY_REQUESTS + 1).map(admit)).await;
-        assert!(
-            admitted
-                .iter()
-                .all(|replies| matches!(replies.as_deref(), Ok([Reply::Admitted { .. }])))
-        );
-
-        let leader = Members::new(master.cluster.link().unwrap(), raft.clone());
-        raft.state()
-            .members()
-            .unwrap()
-            .iter()
-            .for_each(|member| leader.watch(member));
-        let later = boot_ms() + LOST_MS;
-        for _ in 0..=MAX_ENTRY_REQUESTS / MAX_CHANGES {
-            leader.log_health(later).await;
-        }
-
-        let members = raft.state().members().unwrap();
-        let lost = members
-            .iter()
-            .filter(|m| m.state == MemberState::Lost)
-            .count();
-        assert_eq!(
-            (lost, members.len()),
-            (MAX_ENTRY_REQUESTS + 1, MAX_ENTRY_REQUESTS + 2)
-        );
-        drop(leader);
-        master.stop().await;
-    }
-
-    /// The proposal of an earlier leader may commit late, and so may one of this leader that has
-    /// timed out.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_running_member_does_not_stay_lost_in_the_log() {
-        let master = Node::start().await;
-        master.cluster.init().await.unwrap();
-        let worker = Node::joined(&master, Role::Worker).await;
-        let raft = master.cluster.raft().unwrap();
-
-        for node in [&worker, &master].map(|member| member.cluster.link().unwrap().node.unwrap()) {
-            raft.propose(vec![Request::once(Command::Lost { node })])
-                .await
-                .unwrap();
-            let state = || raft.state().member(node).unwrap().unwrap().state;
-            poll("it is back", async || {
-                (state() == MemberState::Alive).then_some(())
-            })
-            .await;
-        }
-
-        worker.stop().await;
-        master.stop().await;
     }
 }

@@ -3,16 +3,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::base::PeerId;
-use crate::cluster::link::{Link, Master, REQUEST_TIMEOUT, RpcResponse};
-use crate::cluster::model::{Certificate, ClusterError, spec::CLOCK_SKEW_MS, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::{StateError, admission::RemovedLeechers};
+use ipfs_kit_base::PeerId;
+
+use crate::link::{Link, Master, REQUEST_TIMEOUT, RpcResponse};
+use crate::model::{Certificate, ClusterError, spec::CLOCK_SKEW_MS, storage};
+use crate::raft::State;
+use crate::state::{StateError, admission::RemovedLeechers};
 
 /// The timeout for the leader's confirmation of a removal.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn set_removed(
+pub async fn set_removed(
     link: &Arc<Link>,
     peer: &PeerId,
     removed: bool,
@@ -25,12 +26,12 @@ pub(crate) async fn set_removed(
 }
 
 /// When a leecher was removed, according to this master's state.
-pub(crate) fn removed_at(state: &State, peer: &PeerId) -> Result<Option<u64>, StateError> {
+pub fn removed_at(state: &State, peer: &PeerId) -> Result<Option<u64>, StateError> {
     state.row::<RemovedLeechers>(&peer.to_string())
 }
 
 /// Whether the leecher that shows this certificate is removed.
-pub(crate) async fn is_removed(
+pub async fn is_removed(
     link: &Arc<Link>,
     master: &Master,
     certificate: &Certificate,
@@ -50,11 +51,7 @@ pub(crate) async fn is_removed(
 }
 
 /// Ends the removal of a leecher that has proved a token.
-pub(crate) async fn admit(
-    link: &Arc<Link>,
-    master: &Master,
-    peer: &PeerId,
-) -> Result<(), ClusterError> {
+pub async fn admit(link: &Arc<Link>, master: &Master, peer: &PeerId) -> Result<(), ClusterError> {
     match removed_at(master.raft.state(), peer).map_err(storage)? {
         Some(_) => set_removed(link, peer, false).await,
         None => Ok(()),
@@ -62,6 +59,6 @@ pub(crate) async fn admit(
 }
 
 /// Whether `peer` answers as a worker or leecher of this cluster.
-pub(crate) async fn answers(link: &Link, peer: PeerId) -> bool {
+pub async fn answers(link: &Link, peer: PeerId) -> bool {
     matches!(link.probe(peer).await, Some(RpcResponse::Elsewhere { .. }))
 }

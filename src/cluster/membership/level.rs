@@ -1,11 +1,13 @@
-//! Raises the cluster's feature level once every master's build supports the next one.
+//! Raises the cluster's feature level: at once up to that of the previous release, and further when
+//! every master's build supports it.
 
 use std::time::Duration;
 
+use ipfs_kit_base::{HasKind, Role};
+
 use super::{Members, leader::MasterHeartbeat};
-use crate::base::{HasKind, Role};
-use crate::cluster::local::boot_ms;
-use crate::cluster::state::{Command, FEATURE_LEVEL, StateError};
+use crate::local::boot_ms;
+use crate::state::{Command, FEATURE_LEVEL, OLDEST_LEVEL, StateError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A master's report of its level is valid this long, in milliseconds: it is sent every second, and
@@ -26,7 +28,7 @@ impl Members {
         loop {
             match self.next_level(boot_ms()) {
                 Ok(Some((level, admission))) => {
-                    info!(level, "every master supports the next feature level");
+                    info!(level, "raising the feature level");
                     let reply = self
                         .raft
                         .propose_all(vec![Command::RaiseLevel { level, admission }])
@@ -56,6 +58,11 @@ impl Members {
 
         // Read before the members: an admission in between makes the proposal a conflict.
         let admission = state.meta()?.last_admission;
+        if next <= OLDEST_LEVEL {
+            // A master that lacks this level stops at the entry, and asks for its upgrade.
+            return Ok(Some((next, admission)));
+        }
+
         let status = self.raft.watch().borrow().clone();
         let members = state
             .members()?
@@ -77,8 +84,10 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::PeerId;
+
     use super::*;
-    use crate::{base::PeerId, cluster::model::MasterInfo};
+    use crate::model::MasterInfo;
 
     #[test]
     fn only_a_masters_last_recent_report_counts() {

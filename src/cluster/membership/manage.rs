@@ -10,26 +10,27 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 
-use crate::base::{
+use ipfs_kit_base::{
     HasKind, Kind, NodeId, PeerId, Role,
     retry::{self, Retry},
     time,
 };
-use crate::cluster::link::{LOG_TIMEOUT, Link, Master, RpcRequest, RpcResponse, unexpected};
-use crate::cluster::local::member_file::NextRole;
-use crate::cluster::model::{ClusterError, Member, MemberState, Token, refused, storage};
-use crate::cluster::raft::RaftStatus;
-use crate::cluster::state::Command;
+
+use crate::link::{LOG_TIMEOUT, Link, Master, RpcRequest, RpcResponse};
+use crate::local::member_file::NextRole;
+use crate::model::{ClusterError, Member, MemberState, Token, refused, storage};
+use crate::raft::RaftStatus;
+use crate::{link::ask, state::Command};
 
 /// How long to wait for the leader to get a member's report of its copies, or to declare it lost.
 const REPORT_TIMEOUT: Duration =
-    Duration::from_millis(crate::cluster::membership::detector::LOST_MS + 4_000);
+    Duration::from_millis(crate::membership::detector::LOST_MS + 4_000);
 /// How long to wait for another master to take over the leadership or the only vote.
-pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for the other masters to demote a removed voter.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a node to be a member again in its new role.
-pub(crate) const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
+pub const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the response of a peer that may not be a member.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -38,11 +39,7 @@ fn is_voter(status: &RaftStatus, node: NodeId) -> bool {
 }
 
 /// Finds a current master or worker by its peer id, node id or name.
-pub(crate) async fn find(
-    link: &Arc<Link>,
-    master: &Master,
-    name: &str,
-) -> Result<Member, ClusterError> {
+pub async fn find(link: &Arc<Link>, master: &Master, name: &str) -> Result<Member, ClusterError> {
     // Another master may have admitted it just now, or given it another role and number.
     link.catch_up(LOG_TIMEOUT).await?;
     let peer = match super::facts::resolve(link, name).await {
@@ -63,7 +60,7 @@ pub(crate) async fn find(
 }
 
 /// The error for a hand-over that timed out; `what` is `lead` or `vote`.
-pub(crate) fn no_hand_over(what: &str) -> ClusterError {
+pub fn no_hand_over(what: &str) -> ClusterError {
     ClusterError::Timeout {
         what: format!("another master to {what}"),
         limit: HAND_OVER_TIMEOUT,
@@ -71,7 +68,7 @@ pub(crate) fn no_hand_over(what: &str) -> ClusterError {
 }
 
 /// The error for a switch of roles that timed out.
-pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
+pub fn no_switch(peer: PeerId, role: Role) -> ClusterError {
     ClusterError::Timeout {
         what: format!("the admission of {peer} as {role}"),
         limit: SWITCH_TIMEOUT,
@@ -81,7 +78,7 @@ pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
 /// Asks another member to switch its role, and waits until it answers in the new role. Returns its
 /// new record. The log does not list leechers, so for a switch to leecher pass the record to return
 /// as `unlisted`.
-pub(crate) async fn ask_to_switch(
+pub async fn ask_to_switch(
     link: &Arc<Link>,
     peer: PeerId,
     role: Role,
@@ -89,14 +86,8 @@ pub(crate) async fn ask_to_switch(
     mut unlisted: Option<Member>,
 ) -> Result<Member, ClusterError> {
     let master = link.master("change roles")?;
-    let request = RpcRequest::SwitchRole {
-        role,
-        token: Box::new(token),
-    };
-    match link.call_member(peer, request, HAND_OVER_TIMEOUT).await? {
-        RpcResponse::Done => {}
-        _ => return Err(unexpected(peer)),
-    }
+    let call = ask::SwitchRole(role, Box::new(token));
+    link.ask_member(peer, call, HAND_OVER_TIMEOUT).await?;
 
     let mut events = master.raft.events();
     let admitted = async {
@@ -138,7 +129,7 @@ pub(crate) async fn ask_to_switch(
 impl Link {
     /// Begins a switch of roles. It is noted in the membership file first, so that it continues
     /// after a restart.
-    pub(crate) async fn switch_role(self: &Arc<Self>, next: NextRole) -> Result<(), ClusterError> {
+    pub async fn switch_role(self: &Arc<Self>, next: NextRole) -> Result<(), ClusterError> {
         if let (Some(master), Some(node)) = (&self.master, self.node) {
             hand_over(self, master, node).await?;
         }
@@ -148,14 +139,14 @@ impl Link {
     }
 
     /// The response of `peer` to a call, if it serves a membership of this cluster.
-    pub(crate) async fn probe(&self, peer: PeerId) -> Option<RpcResponse> {
+    pub async fn probe(&self, peer: PeerId) -> Option<RpcResponse> {
         self.call_member(peer, RpcRequest::Status, PROBE_TIMEOUT)
             .await
             .ok()
     }
 
     /// Ends the old membership for a switch of roles; returns when it has ended.
-    pub(crate) async fn leave_to_switch(self: &Arc<Self>) {
+    pub async fn leave_to_switch(self: &Arc<Self>) {
         let mut retry = Retry::new(retry::SERVICE);
         while let Err(error) = leave(self).await {
             debug!(%error, "this node cannot leave its old role yet");
@@ -166,18 +157,14 @@ impl Link {
 
 /// Ends this node's membership in the log. A leecher's departure is logged only in a private
 /// cluster.
-pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
+pub async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
     let result = match (link.role, link.node) {
         // Otherwise the leecher's certificate would grant access to content until it expires.
-        (Role::Leecher, _) if link.net.filter().is_private() => link
-            .call_any_master(RpcRequest::Leave, HAND_OVER_TIMEOUT)
-            .await
-            .map(drop),
+        (Role::Leecher, _) if link.net.filter().is_private() => {
+            link.ask_master(ask::Leave, HAND_OVER_TIMEOUT).await
+        }
         (Role::Leecher, _) | (_, None) => return Ok(()),
-        (Role::Worker, _) => link
-            .call_any_master(RpcRequest::Leave, HAND_OVER_TIMEOUT)
-            .await
-            .map(drop),
+        (Role::Worker, _) => link.ask_master(ask::Leave, HAND_OVER_TIMEOUT).await,
         (Role::Master, Some(node)) => remove(link, node).await,
     };
 
@@ -196,7 +183,7 @@ pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
 
 /// Removes a member. A master gives up the leadership and its vote first, if another one can take
 /// them.
-pub(crate) async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
+pub async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
     let master = link.master("remove members")?;
     if is_voter(&master.raft.status(), node) {
         hand_over(link, master, node).await?;
@@ -208,16 +195,13 @@ pub(crate) async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), Cluster
 }
 
 /// Refuses if the member has the only copy of a pin.
-pub(crate) async fn check_copies_elsewhere(
-    link: &Arc<Link>,
-    node: NodeId,
-) -> Result<(), ClusterError> {
+pub async fn check_copies_elsewhere(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
     let started = time::now();
     let mut retry = Retry::new(retry::REQUEST);
 
     loop {
         match link
-            .call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_TIMEOUT)
+            .ask_leader(ask::CopiesElsewhere(node), HAND_OVER_TIMEOUT)
             .await
         {
             // Leaders of builds without copies cannot read the call.
@@ -227,13 +211,13 @@ pub(crate) async fn check_copies_elsewhere(
             Err(error) if error.kind() == Kind::Offline && started.elapsed() < REPORT_TIMEOUT => {
                 retry.wait().await
             }
-            answer => return answer.map(drop),
+            answer => return answer,
         }
     }
 }
 
 /// Refuses if `node` is the cluster's only master.
-pub(crate) fn check_other_master(master: &Master, node: NodeId) -> Result<(), ClusterError> {
+pub fn check_other_master(master: &Master, node: NodeId) -> Result<(), ClusterError> {
     if is_only_master(master, Some(node))? {
         let message = "this is the cluster's only master; add another master first, with a token \
                        from `ipfs-kit cluster token create --role master`, or end the cluster \
@@ -245,7 +229,7 @@ pub(crate) fn check_other_master(master: &Master, node: NodeId) -> Result<(), Cl
 
 /// Whether the log has no other master; one that was just admitted need not be in the Raft
 /// membership yet, nor know the others.
-pub(crate) fn is_only_master(master: &Master, node: Option<NodeId>) -> Result<bool, ClusterError> {
+pub fn is_only_master(master: &Master, node: Option<NodeId>) -> Result<bool, ClusterError> {
     let members = master.raft.state().members().map_err(storage)?;
     let votes = node.is_some_and(|node| is_voter(&master.raft.status(), node));
     let has_other_master = members
@@ -256,7 +240,7 @@ pub(crate) fn is_only_master(master: &Master, node: Option<NodeId>) -> Result<bo
 
 /// Waits until this removed master is no longer a voter. Its Raft has to run until then: with two
 /// voters, the other could not commit anything alone.
-pub(crate) async fn give_up_vote(master: &Master, node: NodeId) {
+pub async fn give_up_vote(master: &Master, node: NodeId) {
     let mut status = master.raft.watch();
     let others_need_it = |status: &RaftStatus| {
         is_voter(status, node) && status.voters.len() > 1 && status.stopped.is_none()
@@ -270,7 +254,7 @@ pub(crate) async fn give_up_vote(master: &Master, node: NodeId) {
 
 /// Waits until a removed voter has left the Raft membership. The leader drops it from the learners
 /// only after its demotion is committed.
-pub(crate) async fn await_lost_vote(master: &Master, node: NodeId) -> Result<(), ClusterError> {
+pub async fn await_lost_vote(master: &Master, node: NodeId) -> Result<(), ClusterError> {
     let mut status = master.raft.watch();
     let is_gone = |status: &RaftStatus| {
         status
@@ -321,7 +305,7 @@ async fn hand_over(link: &Arc<Link>, master: &Master, node: NodeId) -> Result<()
 }
 
 /// Asks the leader to transfer the leadership to `to`, or to one of its [`successors`].
-pub(crate) fn transfer_leader(
+pub fn transfer_leader(
     link: &Arc<Link>,
     to: Option<NodeId>,
 ) -> BoxFuture<'_, Result<(), ClusterError>> {
@@ -382,7 +366,7 @@ fn successors(master: &Master, leader: NodeId) -> Vec<NodeId> {
 }
 
 /// Checks the token for a switch of roles, before the member gives up its old role.
-pub(crate) fn checked(link: &Link, role: Role, token: Token) -> Result<NextRole, ClusterError> {
+pub fn checked(link: &Link, role: Role, token: Token) -> Result<NextRole, ClusterError> {
     if token.cluster != link.cluster {
         return Err(refused(
             Kind::Denied,

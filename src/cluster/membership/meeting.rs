@@ -5,14 +5,15 @@ use std::{collections::HashMap, time::Duration};
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 
-use crate::base::{Multiaddr, PeerId, Role};
-use crate::cluster::link::{
+use ipfs_kit_base::{Multiaddr, PeerId, Role};
+use ipfs_kit_net::resolve_host;
+
+use crate::link::{
     Link, Response, RpcRequest, RpcResponse, connections,
     rpc::{self, Call, JoinRequest, MAX_ADDRS},
     unexpected,
 };
-use crate::cluster::model::{Certificate, ClusterError, ClusterId, MasterInfo};
-use crate::net::resolve_host;
+use crate::model::{Certificate, ClusterError, ClusterId, MasterInfo};
 
 /// The timeout of a dial or a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,16 +28,16 @@ struct MasterView {
 }
 
 /// The peer at each dialled address. Without its peer ID, each dial would open another connection.
-pub(crate) type Dialled = HashMap<Multiaddr, PeerId>;
+pub type Dialled = HashMap<Multiaddr, PeerId>;
 
 /// The address `/p2p/PEER`, which reaches a peer that is connected or has known addresses.
-pub(crate) fn address_of(peer: PeerId) -> Multiaddr {
+pub fn address_of(peer: PeerId) -> Multiaddr {
     libp2p::multiaddr::Protocol::P2p(peer).into()
 }
 
 /// Dials the join addresses. A worker or leecher then adopts the masters and the leader found
 /// there.
-pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &mut Dialled) {
+pub async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &mut Dialled) {
     // One name may stand for all masters.
     let mut addrs: Vec<_> = join_all(addrs.iter().map(resolve_host))
         .await
@@ -74,7 +75,7 @@ pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &
 
 /// A master of another cluster among these peers. It proves nothing about this one, so it only
 /// leads to warnings.
-pub(crate) async fn foreign_master(link: &Link, dialled: &Dialled) -> Option<(PeerId, ClusterId)> {
+pub async fn foreign_master(link: &Link, dialled: &Dialled) -> Option<(PeerId, ClusterId)> {
     let masters = link.masters();
     let unknown: Vec<PeerId> = dialled
         .values()
@@ -97,7 +98,7 @@ pub(crate) async fn foreign_master(link: &Link, dialled: &Dialled) -> Option<(Pe
 }
 
 /// Learns the masters from the member at one of these addresses.
-pub(crate) async fn meet(link: &Link, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
+pub async fn meet(link: &Link, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
     if link.master.is_none() {
         let view =
             first_success(addrs.into_iter().map(|addr| ask_at(link, addr)).collect()).await?;
@@ -166,7 +167,7 @@ async fn ask_named(
 
 /// The first step of a join: the only call that masters of every version answer with their
 /// certificate.
-async fn challenge(link: &Link, peer: PeerId) -> Response {
+pub(super) async fn challenge(link: &Link, peer: PeerId) -> Response {
     let peer_key = link.repo.keypair().public().encode_protobuf();
     let request = JoinRequest {
         role: link.role,
@@ -182,14 +183,24 @@ async fn challenge(link: &Link, peer: PeerId) -> Response {
     rpc::call(&link.net, peer, &call, CALL_TIMEOUT).await
 }
 
+/// Fails unless the certificate shows that `peer` is or was a master of this cluster.
+pub(super) fn verify_master(
+    link: &Link,
+    peer: PeerId,
+    certificate: &Certificate,
+) -> Result<(), ClusterError> {
+    certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
+    certificate.require(Role::Master)?;
+    Ok(())
+}
+
 /// Verifies a master's certificate, and asks the master for its view.
 async fn handshake(
     link: &Link,
     peer: PeerId,
     certificate: &Certificate,
 ) -> Result<MasterView, ClusterError> {
-    certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
-    certificate.require(Role::Master)?;
+    verify_master(link, peer, certificate)?;
 
     let response = link
         .call_member(peer, connections::hello(link), CALL_TIMEOUT)

@@ -1,6 +1,6 @@
 //! Who belongs to the cluster: [`join`] and [`admission`] with [`tokens`], changes by an operator
-//! ([`manage`]), [`recovery`], a new key ([`rekey`]), and how members find and reach each other. [`leader`] detects
-//! failures and keeps the voters and the feature level.
+//! ([`manage`]), [`recovery`] and its [`rivals`], a new key ([`rekey`]), and how members find and
+//! reach each other. [`leader`] detects failures and keeps the voters and the feature level.
 
 pub mod admission;
 pub mod auto_role;
@@ -20,6 +20,7 @@ mod reconfiguration;
 pub mod recovery;
 pub mod rekey;
 pub mod relay;
+pub mod rivals;
 pub mod tokens;
 pub mod voters;
 

@@ -6,18 +6,19 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::admission::refuse_removed;
-use crate::base::{
+use ipfs_kit_base::{
     Kind, PeerId, random,
     retry::{self, Retry},
 };
-use crate::cluster::link::{
+
+use super::admission::refuse_removed;
+use crate::link::{
     LOG_TIMEOUT, Link, Response, RpcRequest, RpcResponse,
     member_messages::{MembersRequest, Readmission},
 };
-use crate::cluster::model::{Certificate, ClusterError, Member, Token, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::{
+use crate::model::{Certificate, ClusterError, Member, Token, storage};
+use crate::raft::State;
+use crate::state::{
     Command,
     admission::{Cause, Eviction, Evictions},
     rows::Table,
@@ -30,7 +31,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The command that lets a member return. It must precede the removal in the log.
-pub(crate) fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
+pub fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
     let eviction = Eviction {
         node: member.node,
         cause,
@@ -43,7 +44,7 @@ pub(crate) fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
 }
 
 /// Ends a peer's permission to return. Returns its former record, if it had that permission.
-pub(crate) async fn withdraw(
+pub async fn withdraw(
     link: &Link,
     state: &State,
     peer: PeerId,
@@ -62,7 +63,7 @@ pub(crate) async fn withdraw(
 }
 
 /// Answers [`MembersRequest::Readmit`].
-pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
+pub async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
     let (Some(master), Err(refusal)) = (&link.master, refuse_removed(link, from).await) else {
         return Ok(link.redirect());
     };
@@ -95,7 +96,7 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
 }
 
 /// Asks the masters whether this removed member may return.
-pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
+pub async fn ask(link: &Link) -> Option<Readmission> {
     // Leechers, which have no node number, are never removed automatically.
     link.node?;
 
@@ -117,14 +118,13 @@ pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
                 match response {
                     Ok(RpcResponse::Readmission(readmission)) => return Some(*readmission),
                     Err(error) if error.is_member_removed() => return None,
-                    // Masters of earlier releases cannot read the request, and those with a new key
-                    // refuse the certificate.
+                    // Masters with a new key refuse the certificate.
                     Err(
-                        ClusterError::Outdated { .. }
-                        | ClusterError::Refused {
+                        ClusterError::Refused {
                             kind: Kind::Invalid | Kind::Denied,
                             ..
-                        },
+                        }
+                        | ClusterError::OtherKey { .. },
                     ) => {
                         is_last_round = true;
                     }

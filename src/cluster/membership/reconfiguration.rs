@@ -6,14 +6,15 @@ use std::{
     time::Duration,
 };
 
+use ipfs_kit_base::{CollectMap, NodeId, Role};
+
 use super::{
     Members,
     leader::TICK,
     voters::{CaughtUp, LOST_FOR_GOOD_MS, RaftMaster, VoteLoss, target_voters},
 };
-use crate::base::{CollectMap, NodeId, Role};
-use crate::cluster::model::{MasterInfo, Member, MemberState};
-use crate::cluster::raft::{ProposeError, RaftGroup, RaftPeer};
+use crate::model::{MasterInfo, Member, MemberState};
+use crate::raft::{ProposeError, RaftGroup, RaftPeer};
 
 /// Timeout of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -200,8 +201,9 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::Keypair;
+
     use super::*;
-    use crate::base::Keypair;
 
     #[test]
     fn a_silent_voter_loses_its_vote_after_a_minute() {

@@ -10,15 +10,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{HasKind, Kind, PeerId, Role, cbor, frame, time};
-use crate::cluster::link::Link;
-use crate::cluster::local::member_file::{self, MemberFile};
-use crate::cluster::model::{
-    ClusterError, ClusterId, ClusterKey, MasterInfo, MemberInfo, Subject, storage,
-};
-use crate::cluster::raft;
-use crate::cluster::raft::{NewEpoch, Timing};
-use crate::store::{Repo, sync_dir};
+use ipfs_kit_base::{HasKind, Kind, PeerId, Role, cbor, frame, time};
+use ipfs_kit_store::{Repo, sync_dir};
+
+use crate::link::Link;
+use crate::local::member_file::{self, MemberFile};
+use crate::model::{ClusterError, ClusterId, ClusterKey, MasterInfo, MemberInfo, Subject, storage};
+use crate::raft;
+use crate::raft::{NewEpoch, Timing};
 
 /// The first bytes of a backup.
 const MAGIC: &[u8; 8] = b"IPKCLUS1";
@@ -74,6 +73,7 @@ fn save(
     renewed: NewEpoch,
     me: MasterInfo,
     timing: Option<Timing>,
+    predecessors: Vec<MasterInfo>,
 ) -> Result<Recovery, ClusterError> {
     let NewEpoch {
         epoch,
@@ -90,6 +90,7 @@ fn save(
 
     let mut file = MemberFile::new(key.certify(subject, time::unix_ms()), vec![me]);
     file.timing = timing;
+    file.predecessors = predecessors;
     file.former = keys.before(key.id()).to_vec();
     member_file::save(repo.dir(), &file)?;
 
@@ -117,7 +118,7 @@ fn unreadable(backup: &Path) -> impl Fn(io::Error) -> ClusterError + '_ {
 }
 
 /// Reads a backup up to its snapshot; returns its key and timers. Errors name it as `backup`.
-pub(crate) fn read_header(
+pub fn read_header(
     from: &mut impl Read,
     backup: &Path,
 ) -> Result<(ClusterKey, Option<Timing>), ClusterError> {
@@ -161,10 +162,7 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
 }
 
 /// Starts a new epoch with this stopped master as the only one. `timing` replaces Raft's timers.
-pub(crate) async fn recover_timed(
-    repo: &Repo,
-    timing: Option<Timing>,
-) -> Result<Recovery, ClusterError> {
+pub async fn recover_timed(repo: &Repo, timing: Option<Timing>) -> Result<Recovery, ClusterError> {
     let file = member_file::load(repo.dir())?.ok_or(ClusterError::NotMember)?;
     let key = member_file::load_key(repo.dir())?.filter(|_| file.role == Role::Master);
     let Some(key) = key else {
@@ -187,15 +185,22 @@ pub(crate) async fn recover_timed(
         addrs: known.map(|me| me.addrs.clone()).unwrap_or_default(),
     };
 
-    let renewed = raft::renew(repo, member(repo, &me), file.node).await?;
-    save(repo, &key, renewed, me, timing.or(file.timing))
+    let (renewed, _) = raft::renew(repo, member(repo, &me), file.node, None).await?;
+    save(repo, &key, renewed, me, timing.or(file.timing), Vec::new())
 }
 
 /// Writes the cluster's key and a fresh snapshot to a new file, and returns the file's size.
-pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> {
+pub async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> {
     let master = link.master("make backups of the cluster")?;
-    link.catch_up(crate::cluster::link::REQUEST_TIMEOUT).await?;
-    master.raft.snapshot_now().await.map_err(storage)?;
+    link.catch_up(crate::link::REQUEST_TIMEOUT).await?;
+    tokio::select! {
+        biased;
+        built = master.raft.snapshot_now() => built.map_err(storage)?,
+        error = master.raft.snapshot_failure() => return Err(ClusterError::Storage {
+            kind: HasKind::kind(&error),
+            message: format!("failed to write a snapshot of the state in this master's repo: {error}"),
+        }),
+    }
 
     let header = Header {
         key: master.key.to_bytes(),
@@ -204,7 +209,7 @@ pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> 
     let snapshot = link.repo.dir().join(SNAPSHOT);
     let to = to.to_owned();
 
-    let writing = crate::base::spawn_blocking(move || {
+    let writing = ipfs_kit_base::spawn_blocking(move || {
         let mut out = File::options()
             .write(true)
             .create_new(true)
@@ -231,19 +236,31 @@ pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> 
 }
 
 /// Restores a backup into a repo without a membership, which becomes the only master's.
-pub(crate) async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, ClusterError> {
-    if let Some(MemberFile { cluster, role, .. }) = member_file::load(repo.dir())? {
-        return Err(ClusterError::AlreadyMember { cluster, role });
+/// With `new_key`, it is the master of another cluster, which no member of the saved one follows.
+pub async fn restore(
+    repo: &Repo,
+    backup: &Path,
+    new_key: Option<ClusterKey>,
+) -> Result<Recovery, ClusterError> {
+    match member_file::load(repo.dir())? {
+        // That master has never served.
+        Some(file) if file.refused_for.is_some() => member_file::remove(repo.dir())?,
+        Some(MemberFile { cluster, role, .. }) => {
+            return Err(ClusterError::AlreadyMember { cluster, role });
+        }
+        None => {}
     }
 
     let target = repo.clone();
     let backup = backup.to_owned();
-    let reading = crate::base::spawn_blocking(move || {
+    let reading = ipfs_kit_base::spawn_blocking(move || {
         // The repo may have the log of an ended membership, or of an interrupted restore.
         target.remove_raft("cluster").map_err(storage)?;
         unpack(&target, &backup)
     });
-    let (key, timing) = reading.await.map_err(|_| ClusterError::Stopped)??;
+    let (saved_key, timing) = reading.await.map_err(|_| ClusterError::Stopped)??;
+    let new_id = new_key.as_ref().map(ClusterKey::id);
+    let key = new_key.unwrap_or(saved_key);
 
     if member_file::is_log_ended(repo.dir()) {
         member_file::unmark_log_ended(repo.dir())?;
@@ -254,6 +271,9 @@ pub(crate) async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, Clus
         peer: repo.peer_id(),
         addrs: Vec::new(),
     };
-    let renewed = raft::renew(repo, member(repo, &me), None).await?;
-    save(repo, &key, renewed, me, timing)
+    let (renewed, mut predecessors) = raft::renew(repo, member(repo, &me), None, new_id).await?;
+    if new_id.is_some() {
+        predecessors.clear();
+    }
+    save(repo, &key, renewed, me, timing, predecessors)
 }

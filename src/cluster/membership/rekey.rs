@@ -15,29 +15,30 @@ use futures::{AsyncWriteExt, StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteArray, ByteBuf};
 
+use ipfs_kit_base::{Kind, PeerId, Role, frame, random};
+use ipfs_kit_net::{Class, Inbound};
+
 use super::{facts, leechers, tokens};
-use crate::base::{Kind, PeerId, Role, frame, random};
-use crate::cluster::link::{
-    Link, Master, REQUEST_TIMEOUT, RpcRequest,
-    member_messages::{Credentials, MembersRequest},
-    payload,
+use crate::link::{
+    Link, Master, REQUEST_TIMEOUT,
+    member_messages::Credentials,
     rpc::{Admission, MAX_CALL_BYTES},
     server::read,
     unexpected,
 };
-use crate::cluster::local::peer_limits::PeerLimits;
-use crate::cluster::model::{
-    Certificate, ClusterError, ClusterId, ClusterKey, Subject, refused, storage,
+use crate::local::peer_limits::PeerLimits;
+use crate::model::{Certificate, ClusterError, ClusterId, ClusterKey, Subject, refused, storage};
+use crate::raft::State;
+use crate::{
+    link::ask,
+    state::{
+        StateError,
+        admission::LeecherContacts,
+        keys::{KeyHistory, Keys},
+    },
 };
-use crate::cluster::raft::State;
-use crate::cluster::state::{
-    REKEY_LEVEL, StateError,
-    admission::LeecherContacts,
-    keys::{KeyHistory, Keys},
-};
-use crate::net::{Class, Inbound};
 
-const PROTOCOL: &str = "/ipfs-kit/rekey/1.0.0";
+pub(super) const PROTOCOL: &str = "/ipfs-kit/rekey/1.0.0";
 const ACCEPT_BACKLOG: usize = 256;
 /// The timeout of a question, with its answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,14 +48,14 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const COOLDOWN: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Question {
+pub struct Question {
     pub certificate: Certificate,
     pub storage_id: ByteArray<16>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Answer {
+pub enum Answer {
     /// The master has no newer key than the caller, or cannot hand it out yet.
     Unchanged,
     Replaced(Box<Credentials>),
@@ -67,13 +68,8 @@ type Secrets = BTreeSet<ByteArray<32>>;
 
 /// Checks that the key can be replaced, and returns the secrets of all masters: one that stayed
 /// valid could admit a removed master again. This master must have caught up with the log.
-pub(crate) async fn survey(link: &Link) -> Result<Secrets, ClusterError> {
+pub async fn survey(link: &Link) -> Result<Secrets, ClusterError> {
     let state = link.master("replace the cluster's key")?.raft.state();
-    if state.level().map_err(storage)? < REKEY_LEVEL {
-        let message = "the key can be replaced once all masters of the cluster are upgraded";
-        return Err(refused(Kind::Conflict, message));
-    }
-
     let all_facts = facts::list(link).await?;
     let mut masters = state.members().map_err(storage)?;
     masters.retain(|member| member.role == Role::Master);
@@ -105,17 +101,11 @@ pub(crate) async fn survey(link: &Link) -> Result<Secrets, ClusterError> {
 }
 
 async fn secrets_of(link: &Link, master: PeerId) -> Result<Vec<ByteArray<32>>, ClusterError> {
-    let request = RpcRequest::Members(MembersRequest::Secrets);
-    let response = if master == link.peer {
-        link.call_any_master(request, CALL_TIMEOUT).await?
-    } else {
-        link.call_member(master, request, CALL_TIMEOUT).await?
-    };
-    payload!(link, Secrets, response)
+    link.ask_member(master, ask::Secrets, CALL_TIMEOUT).await
 }
 
 /// Records a new key and retires `secrets`, and returns this master's credentials under that key.
-pub(crate) async fn prepare(link: &Link, secrets: &Secrets) -> Result<Credentials, ClusterError> {
+pub async fn prepare(link: &Link, secrets: &Secrets) -> Result<Credentials, ClusterError> {
     let state = link.master("replace the cluster's key")?.raft.state();
 
     // They stop working anyway, and must not be listed as valid.
@@ -175,7 +165,7 @@ fn credentials(
 }
 
 /// Answers the members that have an old key, on masters. Streams are accepted before the first poll.
-pub(crate) fn serve(link: Arc<Link>) -> impl Future<Output = ()> {
+pub fn serve(link: Arc<Link>) -> impl Future<Output = ()> {
     let streams = link.net.streams();
     let mut inbound = streams.accept(&[PROTOCOL], Class::Control, ACCEPT_BACKLOG);
     let limits = PeerLimits::unauthenticated();
@@ -208,7 +198,7 @@ async fn serve_one(link: &Link, mut call: Inbound) -> Result<(), ClusterError> {
     Ok(call.stream.close().await.map_err(frame::FrameError::Io)?)
 }
 
-pub(crate) async fn answer(
+pub async fn answer(
     link: &Link,
     master: &Master,
     peer: PeerId,
@@ -259,7 +249,7 @@ fn is_listed(link: &Link, state: &State, question: &Question) -> Result<bool, St
 }
 
 /// Returns this member's credentials under a new key, once there is one.
-pub(crate) async fn until_replaced(link: &Link) -> Credentials {
+pub async fn until_replaced(link: &Link) -> Credentials {
     loop {
         link.key_in_doubt.notified().await;
         if link.new_credentials.lock().is_none() && !ask_masters(link).await {
@@ -274,7 +264,7 @@ pub(crate) async fn until_replaced(link: &Link) -> Credentials {
 
 /// Asks the known masters for a newer key. Returns whether there is one, so that this member is
 /// about to restart with it, or to end its membership.
-pub(crate) async fn ask_masters(link: &Link) -> bool {
+pub async fn ask_masters(link: &Link) -> bool {
     let mut masters = link.master_peers();
     masters.retain(|master| *master != link.peer);
     let mut calls: FuturesUnordered<_> = masters

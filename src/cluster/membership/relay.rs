@@ -18,12 +18,13 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
+use ipfs_kit_base::{PeerId, frame};
+use ipfs_kit_net::{Class, Inbound, Stream};
+
 use super::admission;
-use crate::base::{PeerId, frame};
-use crate::cluster::link::{Link, RpcResponse, rpc};
-use crate::cluster::local::peer_limits::{PeerLimits, Permit};
-use crate::cluster::model::{Certificate, ClusterError};
-use crate::net::{Class, Inbound, Stream};
+use crate::link::{Link, RpcResponse, rpc};
+use crate::local::peer_limits::{PeerLimits, Permit};
+use crate::model::{Certificate, ClusterError};
 
 pub const PROTOCOL: &str = "/ipfs-kit/relay/1.0.0";
 /// The largest [`Opening`], in bytes.
@@ -53,7 +54,7 @@ pub struct Opening {
 }
 
 /// Connects to `peer` through `master`, while the peer does the same.
-pub(crate) async fn connect(
+pub async fn connect(
     link: &Link,
     master: PeerId,
     peer: PeerId,

@@ -7,16 +7,20 @@ use std::{sync::Arc, time::Duration};
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 
-use crate::base::{
-    HasKind, Kind, NodeId, Role,
+use ipfs_kit_base::{
+    HasKind, Kind, NodeId, PeerId, Role,
     retry::{self, Retry},
 };
-use crate::cluster::link::{Link, REQUEST_TIMEOUT};
-use crate::cluster::model::{ClusterError, Token, refused, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::admission::Tokens;
 
-pub use crate::cluster::state::admission::TokenRecord;
+use crate::link::{Link, REQUEST_TIMEOUT};
+use crate::model::{ClusterError, Token, refused, storage};
+use crate::raft::State;
+use crate::state::{
+    admission::{Dismissals, SpentTokens, Tokens},
+    rows::Table,
+};
+
+pub use crate::state::admission::TokenRecord;
 
 /// The timeout for writing or reading a token's record. It is short, since a token also works
 /// without one.
@@ -25,22 +29,66 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 const ID_CHARS: usize = 32;
 const MIN_PREFIX_CHARS: usize = 4;
 
-/// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader,
-/// as its own state may be old.
-pub(super) async fn is_revoked(
+/// Refuses a token that was revoked, or that is older than the removal of `peer`.
+pub(super) async fn check_admits(
     link: &Link,
     state: &State,
     id: &[u8; 16],
+    peer: PeerId,
     role: Role,
-) -> Result<bool, ClusterError> {
-    let record = match link.row::<Tokens>(&HEX.encode(id), RECORD_TIMEOUT).await {
-        Ok(record) => record,
-        // The node tries again. Only leechers can join without a leader.
-        Err(error) if error.kind() == Kind::Offline && role != Role::Leecher => return Err(error),
-        // The leader may also be slow, or of a build without these records.
-        Err(_) => state.row::<Tokens>(&HEX.encode(id)).map_err(storage)?,
+) -> Result<(), ClusterError> {
+    let (id, peer) = (HEX.encode(id), peer.to_string());
+    let (record, spent) = tokio::try_join!(
+        current_row::<Tokens>(link, state, &id, role),
+        current_row::<Dismissals>(link, state, &peer, role),
+    )?;
+
+    let reason = match (record, spent) {
+        (Some(record), _) if record.revoked => "the join token was revoked",
+        (Some(record), Some(spent)) if record.created_ms <= spent.created_ms => {
+            "this node was removed from the cluster after its join token was made"
+        }
+        _ => return Ok(()),
     };
-    Ok(record.is_some_and(|record| record.revoked))
+    let message = format!("{reason}; create a new one with `ipfs-kit cluster token create`");
+    Err(refused(Kind::Denied, message))
+}
+
+/// Reads a row on a master that is to admit a node in `role`. It asks the leader, as its own state
+/// may be old.
+async fn current_row<T: Table>(
+    link: &Link,
+    state: &State,
+    key: &str,
+    role: Role,
+) -> Result<Option<T::Row>, ClusterError> {
+    match link.row::<T>(key, RECORD_TIMEOUT).await {
+        Ok(row) => Ok(row),
+        // The node tries again. Only leechers can join without a leader.
+        Err(error) if error.kind() == Kind::Offline && role != Role::Leecher => Err(error),
+        // The leader may also be slow, or of a build without these records.
+        Err(_) => state.row::<T>(key).map_err(storage),
+    }
+}
+
+/// Keeps the tokens that exist now from admitting `peer`. A service manager would otherwise undo
+/// its removal with the next restart.
+pub async fn spend_for(link: &Link, peer: PeerId) -> Result<(), ClusterError> {
+    let records = link.rows::<Tokens>(REQUEST_TIMEOUT).await?;
+    let newest = records.values().map(|record| record.created_ms).max();
+    let last = records.values().map(|record| record.expires_ms).max();
+    let Some((created_ms, expires_ms)) = newest.zip(last) else {
+        return Ok(());
+    };
+
+    link.update::<Dismissals, _>(&peer.to_string(), REQUEST_TIMEOUT, |row, _| {
+        *row = Some(SpentTokens {
+            created_ms,
+            expires_ms,
+        });
+        Ok(())
+    })
+    .await
 }
 
 fn new_record(link: &Link, token: &Token) -> Option<TokenRecord> {
@@ -55,7 +103,7 @@ fn new_record(link: &Link, token: &Token) -> Option<TokenRecord> {
 }
 
 /// Records a new token.
-pub(crate) async fn record(link: &Link, token: &Token) -> Result<(), ClusterError> {
+pub async fn record(link: &Link, token: &Token) -> Result<(), ClusterError> {
     link.update::<Tokens, _>(&HEX.encode(&token.id), RECORD_TIMEOUT, |row, _| {
         // It may have been revoked meanwhile.
         *row = row.take().or(new_record(link, token));
@@ -65,7 +113,7 @@ pub(crate) async fn record(link: &Link, token: &Token) -> Result<(), ClusterErro
 }
 
 /// Repeats [`record`] until it succeeds or the token expires.
-pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
+pub async fn record_later(link: Arc<Link>, token: Token) {
     let mut retry = Retry::new(retry::SERVICE);
     while link.clock.now_ms() < token.expires_ms && record(&link, &token).await.is_err() {
         retry.wait().await;
@@ -73,7 +121,7 @@ pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
 }
 
 /// Revokes a token, which is given whole, by its id, or by the start of its id.
-pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, ClusterError> {
+pub async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, ClusterError> {
     link.master("revoke join tokens")?;
 
     let unknown = || {
@@ -123,7 +171,7 @@ async fn expand_id(link: &Link, text: &str) -> Result<String, ClusterError> {
 }
 
 /// Revokes the recorded tokens that the master `node` has created.
-pub(crate) async fn revoke_created_by(link: &Link, node: NodeId) -> Result<(), ClusterError> {
+pub async fn revoke_created_by(link: &Link, node: NodeId) -> Result<(), ClusterError> {
     revoke_each(link, |record| record.by == node).await
 }
 

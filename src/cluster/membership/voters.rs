@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{NodeId, OrderBy};
+use ipfs_kit_base::{NodeId, OrderBy};
 
 /// The maximum number of voters.
 pub const MAX_VOTERS: usize = 5;
 /// A voter that is lost for longer is lost for good, in milliseconds.
-pub const LOST_FOR_GOOD_MS: u64 = 60_000;
+pub(crate) const LOST_FOR_GOOD_MS: u64 = 60_000;
 /// Most calls of [`CaughtUp::look`] that a catch-up round may take.
 const MAX_ROUND_CHECKS: u32 = 10;
 
 /// Why a master should lose its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VoteLoss {
+pub(crate) enum VoteLoss {
     /// Lost for longer than [`LOST_FOR_GOOD_MS`], or drained; it keeps its vote until another
     /// master can replace it.
     Replaceable,
@@ -27,7 +27,7 @@ pub enum VoteLoss {
 
 /// A master in Raft's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RaftMaster {
+pub(crate) struct RaftMaster {
     /// The master's node number.
     pub node: NodeId,
     /// Whether the master is a voter.
@@ -42,7 +42,7 @@ pub struct RaftMaster {
 
 /// The next set of voters: one step from the current one, which is a replacement, a removal, or
 /// growth to an odd number.
-pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
+pub(crate) fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
     let has_live_majority = |voters: &BTreeSet<NodeId>| {
         let live = masters
             .iter()
@@ -99,7 +99,7 @@ pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
 /// [`MAX_ROUND_CHECKS`] checks, all entries that were committed at the start of the round. If it
 /// stores faster than the log grows, each round is shorter than the last.
 #[derive(Clone, Debug, Default)]
-pub struct CaughtUp {
+pub(crate) struct CaughtUp {
     rounds: BTreeMap<NodeId, Round>,
 }
 
@@ -114,7 +114,11 @@ struct Round {
 
 impl CaughtUp {
     /// Takes each learner's last stored index; returns the learners that have caught up.
-    pub fn look(&mut self, learners: &[(NodeId, Option<u64>)], committed: u64) -> BTreeSet<NodeId> {
+    pub(crate) fn look(
+        &mut self,
+        learners: &[(NodeId, Option<u64>)],
+        committed: u64,
+    ) -> BTreeSet<NodeId> {
         self.rounds
             .retain(|node, _| learners.iter().any(|(learner, _)| learner == node));
 

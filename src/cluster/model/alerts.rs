@@ -6,16 +6,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{
+    Cid, OrderBy, PeerId, Role, time,
+    units::{format_size, plural},
+};
+
 use super::{
     ClusterId, MemberState,
     clocks::describe_offset,
     resources::{MemberResources, Resources},
     steady_time::Jump,
     view::{MemberStatus, ShownState},
-};
-use crate::base::{
-    Cid, OrderBy, PeerId, Role, time,
-    units::{format_size, plural},
 };
 
 /// A problem, with its remedy.
@@ -34,7 +35,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 22] = [
+pub(crate) const ALL: [&str; 24] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -57,9 +58,11 @@ pub(in crate::cluster) const ALL: [&str; 22] = [
     "clock-jumped",
     "pins-in-one-zone",
     "pins-forgotten",
+    "kind-missing",
+    "cluster-duplicated",
 ];
 /// The names of the alerts that only the leader can detect; [`problems`] finds the others.
-pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
+pub(crate) const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
 /// A disk is nearly full when its free space is below both this percentage and [`LOW_BYTES`].
 const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 10 << 30;
@@ -76,7 +79,7 @@ fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
     }
 }
 
-pub(crate) fn no_leader(message: String) -> Alert {
+pub fn no_leader(message: String) -> Alert {
     alert("no-leader", None, message)
 }
 
@@ -142,7 +145,7 @@ fn unresponsive(member: &MemberStatus) -> Option<Alert> {
 }
 
 /// The alert for a member whose sessions keep replacing each other.
-pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
+pub fn duplicated(peer: PeerId) -> Alert {
     let message = format!(
         "two daemons appear to be running as {peer}, for example because a machine was cloned \
          with its repo: stop one of them, and join it again with a new repo"
@@ -152,7 +155,7 @@ pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
 
 /// The alerts of a cluster without a leader, whose `wiped` masters have restarted with empty repos
 /// and wait to join. `wiped` maps their former peer ids to their names.
-pub(in crate::cluster) fn problems_with_wiped(
+pub fn problems_with_wiped(
     members: &[MemberStatus],
     wiped: &BTreeMap<PeerId, String>,
 ) -> Vec<Alert> {
@@ -195,7 +198,7 @@ pub(in crate::cluster) fn problems_with_wiped(
 }
 
 /// The alert for `peers` that share a name and a repo path; `None` for fewer than two.
-pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option<Alert> {
+pub fn duplicate_name(name: &str, peers: &[PeerId]) -> Option<Alert> {
     let [first, second, ..] = peers else {
         return None;
     };
@@ -209,27 +212,36 @@ pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option
 }
 
 /// The alert for `count` members of another cluster that look for their masters in this one.
-pub(in crate::cluster) fn stranded(count: usize, example: PeerId, cluster: ClusterId) -> Alert {
+pub fn stranded(count: usize, example: PeerId, cluster: ClusterId) -> Alert {
     let message = format!(
         "members of the earlier cluster {cluster} are trying to reach their masters here \
          ({count}, such as {example}), and this cluster does not have their pins: restore that \
          cluster's backup with `ipfs-kit cluster restore`, or run \
-         `ipfs-kit cluster leave --force` on each member, restart it, and pass its pins to \
-         `ipfs-kit cluster pin import`"
+         `ipfs-kit cluster leave --force` on each member, restart it with \
+         `cluster.bring_from: {cluster}`, and pass its pins to `ipfs-kit cluster pin import`"
     );
     alert("members-stranded", None, message)
 }
 
-/// The alert for a worker whose build cannot copy pins.
-pub(in crate::cluster) fn outdated(peer: PeerId) -> Alert {
+/// The alert for a master that has the cluster's key, but another leader.
+pub fn rival(master: PeerId) -> Alert {
     let message = format!(
-        "the worker {peer} runs an earlier ipfs-kit that cannot hold copies of pins: upgrade it"
+        "a second cluster with this one's ID and key is running, with the master {master}, for \
+         example after a restore: stop the masters of the one that you do not want, and delete \
+         their repos. Rehearse with `ipfs-kit cluster restore --rehearse`"
     );
+    alert("cluster-duplicated", None, message)
+}
+
+/// The alert for a member whose build is older than the previous release.
+pub fn outdated(peer: PeerId) -> Alert {
+    let message =
+        format!("the member {peer} runs an ipfs-kit before 0.3.0, and gets no work: upgrade it");
     alert("member-outdated", Some(peer), message)
 }
 
 /// The alert for a cluster at its limit of task records, many of which belong to `author`.
-pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
+pub fn tasks_full(author: Option<PeerId>) -> Alert {
     let refused = author
         .map(|peer| format!(" and refuses tasks from {peer}, which owns many of them"))
         .unwrap_or_default();
@@ -242,28 +254,34 @@ pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
 }
 
 /// The alert for a member that has suspended kinds of tasks.
-pub(in crate::cluster) fn suspended(peer: PeerId, kinds: &[&str]) -> Alert {
+pub fn suspended(peer: PeerId, kinds: &[&str]) -> Alert {
     let message = format!(
-        "{peer} has suspended its tasks of kind {} after repeated failures: run \
+        "{peer} has suspended its tasks of kind {}, whose handler does not start: run \
          `ipfs-kit doctor` on that member and check its log",
         kinds.join(", ")
     );
     alert("kind-suspended", Some(peer), message)
 }
 
+/// The alert for accepted tasks whose kinds no member runs any longer.
+pub fn missing_kinds(kinds: &[&str]) -> Alert {
+    let message = format!(
+        "tasks of kind {} wait, but no member runs that kind: add its handler to a worker before \
+         their deadlines, or cancel the tasks that `ipfs-kit task ls` shows",
+        kinds.join(", ")
+    );
+    alert("kind-missing", None, message)
+}
+
 /// Tracks the members that cannot connect to a running master. Maps each pair of master and member
 /// to the time at which it was first reported.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
+pub struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
 
 impl UnreachedMasters {
     /// Takes the pairs of master and member that are unreached now; returns one problem for each
     /// master that stays unreached.
-    pub(in crate::cluster) fn update(
-        &mut self,
-        pairs: Vec<(PeerId, PeerId)>,
-        now_ms: u64,
-    ) -> Vec<Alert> {
+    pub fn update(&mut self, pairs: Vec<(PeerId, PeerId)>, now_ms: u64) -> Vec<Alert> {
         self.0 = pairs
             .into_iter()
             .map(|pair| (pair, self.0.get(&pair).copied().unwrap_or(now_ms)))
@@ -298,7 +316,7 @@ pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
 }
 
 /// Says how many pins are below their target, if any, and how many of them have no copy.
-pub(in crate::cluster) fn lacking_copies(pins: u64, unavailable: u64) -> Option<String> {
+pub fn lacking_copies(pins: u64, unavailable: u64) -> Option<String> {
     if pins == 0 {
         return None;
     }
@@ -313,7 +331,7 @@ pub(in crate::cluster) fn lacking_copies(pins: u64, unavailable: u64) -> Option<
 
 /// The alert for pins with fewer copies than their target. `few_members` says that the cluster has
 /// too few holders to reach it. `example` is a pin without any copy.
-pub(in crate::cluster) fn under_replicated(
+pub fn under_replicated(
     pins: u64,
     unavailable: u64,
     example: Option<Cid>,
@@ -337,7 +355,7 @@ pub(in crate::cluster) fn under_replicated(
 }
 
 /// The alert for `pins` that would not survive the loss of a zone, as `example` that of `zone`.
-pub(in crate::cluster) fn in_one_zone(pins: u64, example: Cid, zone: &str) -> Alert {
+pub fn in_one_zone(pins: u64, example: Cid, zone: &str) -> Alert {
     let message = format!(
         "{} would not survive the loss of a zone, for example of zone {zone}: add a worker or \
          free up space in another zone, and the copies move there; see \
@@ -348,13 +366,13 @@ pub(in crate::cluster) fn in_one_zone(pins: u64, example: Cid, zone: &str) -> Al
 }
 
 /// The alert for a cluster whose members cannot free space.
-pub(in crate::cluster) fn deletions_paused(reason: String) -> Alert {
+pub fn deletions_paused(reason: String) -> Alert {
     let message = format!("members neither reclaim space nor collect garbage, because {reason}");
     alert("deletions-paused", None, message)
 }
 
 /// The alert for masters whose clocks differ from the confirmed time.
-pub(in crate::cluster) fn clock_jumped(jump: Jump) -> Alert {
+pub fn clock_jumped(jump: Jump) -> Alert {
     let offset = describe_offset(jump.ahead_ms);
     let remaining = time::span(jump.remaining_ms);
     let effect = if jump.is_ignored {
@@ -414,7 +432,6 @@ pub fn few_holders(holders: usize, min: usize) -> Option<Alert> {
 }
 
 /// The free bytes below which a disk of this size is nearly full.
-#[doc(hidden)]
 pub fn low_disk_bytes(disk_total: u64) -> u64 {
     LOW_BYTES.min(disk_total / 100 * LOW_PERCENT)
 }
@@ -487,8 +504,9 @@ impl Alerts {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::NodeId;
+
     use super::*;
-    use crate::base::NodeId;
 
     #[test]
     fn a_recovery_is_advised_only_if_most_voters_are_silent() {

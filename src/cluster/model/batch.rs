@@ -8,12 +8,13 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{Keypair, Role};
+
 use super::{
     Certificate, ClusterId, Receipt, ReceiptBody, SignedSpec, SpecError, TaskId, TaskSpec,
     cert::{message, signed_by},
     receipt,
 };
-use crate::base::{Keypair, Role};
 
 /// The maximum number of items in a batch.
 pub const MAX_ITEMS: usize = 64;

@@ -175,7 +175,7 @@ impl fmt::Display for Python {
 }
 
 /// Whether a list of needs includes one that comes from a bundle.
-pub(crate) fn is_named_in(needs: &str) -> bool {
+pub fn is_named_in(needs: &str) -> bool {
     needs.contains(ANY_PYTHON) || needs.contains(RUNS_BUNDLES)
 }
 

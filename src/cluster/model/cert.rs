@@ -6,7 +6,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Keypair, NodeId, PeerId, Role, cbor};
+use ipfs_kit_base::{Keypair, NodeId, PeerId, Role, cbor};
 
 use super::{CertError, ClusterId};
 
@@ -14,7 +14,7 @@ const TAG: &[u8] = b"ipfs-kit certificate v1\0";
 
 /// Lifetime of a worker's or leecher's certificate, in milliseconds (30 days); masters' do not
 /// expire.
-pub const CERTIFICATE_MS: u64 = 30 * 24 * 3600 * 1000;
+pub(crate) const CERTIFICATE_MS: u64 = 30 * 24 * 3600 * 1000;
 
 /// The capacity of [`VERIFIED`]: enough for the largest cluster and its leechers.
 const MAX_VERIFIED: NonZeroUsize = NonZeroUsize::new(16_384).expect("it is not zero");
@@ -242,7 +242,7 @@ impl Certificate {
 mod tests {
     use super::*;
 
-    pub fn key(seed: u8) -> Keypair {
+    pub(super) fn key(seed: u8) -> Keypair {
         Keypair::ed25519_from_bytes([seed; 32]).unwrap()
     }
 

@@ -12,15 +12,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{CollectMap, PeerId, time};
+
 use super::steady_time::{Jump, SavedTime, SteadyTime};
-use crate::base::{CollectMap, PeerId, time};
 
 /// Largest difference from the cluster's clock at which a node still uses its own clock, in
 /// milliseconds.
-pub const MAX_SKEW_MS: u64 = 30_000;
+pub(crate) const MAX_SKEW_MS: u64 = 30_000;
 /// A log whose time is further ahead than this is set back, in milliseconds. Applying entries
 /// depends on the value, so another one needs a feature level.
-pub(crate) const MAX_LOG_AHEAD_MS: u64 = 300_000;
+pub const MAX_LOG_AHEAD_MS: u64 = 300_000;
 
 /// This machine's clocks at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,22 +32,14 @@ pub struct LocalTime {
     pub boot_ms: u64,
 }
 
-/// The clocks that a master reports, in milliseconds since 1970.
+/// The clocks that a master sends, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClockReading {
+pub struct MasterReading {
     /// The master's wall clock.
     pub clock_ms: u64,
     /// The cluster's clock, as the master computes it.
     pub cluster_ms: u64,
     /// The time of the master's log.
-    pub log_ms: u64,
-}
-
-/// A [`ClockReading`] as masters send it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MasterReading {
-    pub clock_ms: u64,
-    pub cluster_ms: u64,
     pub log_ms: u64,
     /// Whether `cluster_ms` is the master's confirmed time.
     #[serde(default)]
@@ -124,18 +117,7 @@ impl Clocks {
             .collect_map();
     }
 
-    /// Records a master's clocks; `None` when its version reports none.
-    pub fn record_reading(&mut self, peer: PeerId, reading: Option<ClockReading>, boot_ms: u64) {
-        let reading = reading.map(|reading| MasterReading {
-            clock_ms: reading.clock_ms,
-            cluster_ms: reading.cluster_ms,
-            log_ms: reading.log_ms,
-            is_confirmed: false,
-        });
-        self.record_sent(peer, reading, boot_ms);
-    }
-
-    /// As [`Clocks::record_reading`], with all that the master has sent.
+    /// Records the clocks that a master has sent.
     pub(crate) fn record_sent(
         &mut self,
         peer: PeerId,
@@ -166,7 +148,7 @@ impl Clocks {
     }
 
     /// Whether the cluster's clock rests on more than the clock of a worker or leecher.
-    pub(crate) fn is_known(&self) -> bool {
+    pub fn is_known(&self) -> bool {
         self.own || self.masters.values().any(|m| *m != MasterClock::Unheard)
     }
 
@@ -202,7 +184,7 @@ impl Clocks {
     }
 
     /// Starts a membership, with the time that this master saved before it stopped.
-    pub(crate) fn resume(&mut self, saved: Option<SavedTime>, boot_ms: u64) {
+    pub fn resume(&mut self, saved: Option<SavedTime>, boot_ms: u64) {
         self.steady = saved.map(|saved| SteadyTime::resume(saved, boot_ms));
     }
 
@@ -239,21 +221,21 @@ impl Clocks {
     }
 
     /// Whether this is a master whose cluster's clock is confirmed.
-    pub(crate) fn is_confirmed(&self) -> bool {
+    pub fn is_confirmed(&self) -> bool {
         self.steady.as_ref().is_some_and(SteadyTime::is_confirmed)
     }
 
     /// The confirmed time, if it is behind the cluster's clock.
-    pub(crate) fn lagging_ms(&self, now: LocalTime) -> Option<u64> {
+    pub fn lagging_ms(&self, now: LocalTime) -> Option<u64> {
         let steady = self.steady.as_ref().filter(|time| !time.is_confirmed())?;
         Some(steady.confirmed_ms(now.boot_ms))
     }
 
-    pub(crate) fn jump(&self, now: LocalTime) -> Option<Jump> {
+    pub fn jump(&self, now: LocalTime) -> Option<Jump> {
         self.steady.as_ref()?.jump(now.boot_ms)
     }
 
-    pub(crate) fn saved(&self, now: LocalTime) -> Option<SavedTime> {
+    pub fn saved(&self, now: LocalTime) -> Option<SavedTime> {
         Some(self.steady.as_ref()?.saved(now.boot_ms))
     }
 
@@ -271,7 +253,7 @@ impl Clocks {
     }
 
     /// How far the other masters' known clocks are ahead of the cluster's.
-    pub fn masters_ahead_ms(&self, now: LocalTime) -> Vec<(PeerId, i64)> {
+    pub(crate) fn masters_ahead_ms(&self, now: LocalTime) -> Vec<(PeerId, i64)> {
         let reference_ms = self.reference_ms(now);
         self.heard()
             .map(|(peer, offsets)| {
@@ -282,7 +264,7 @@ impl Clocks {
     }
 
     /// The log's time as the masters report it, for members without a log.
-    pub fn reported_log_ms(&self, now: LocalTime) -> u64 {
+    pub(crate) fn reported_log_ms(&self, now: LocalTime) -> u64 {
         let logs = self
             .heard()
             .map(|(_, offsets)| time_at(offsets.log, now.boot_ms))
@@ -345,12 +327,13 @@ mod tests {
         clocks.watch(true, peers[..others.len()].iter().copied());
         for (peer, ahead) in peers.iter().zip(others) {
             let clock_ms = T.saturating_add_signed(*ahead);
-            clocks.record_reading(
+            clocks.record_sent(
                 *peer,
-                Some(ClockReading {
+                Some(MasterReading {
                     clock_ms,
                     cluster_ms: T,
                     log_ms: clock_ms,
+                    is_confirmed: false,
                 }),
                 now.boot_ms,
             );
@@ -419,7 +402,7 @@ mod tests {
         clocks.watch(true, peers[..2].iter().copied());
         assert!(!clocks.settled());
 
-        clocks.record_reading(peers[0], None, 0);
+        clocks.record_sent(peers[0], None, 0);
         assert!(clocks.settled());
         assert_eq!(
             clocks.clock_ms(now(0, HOUR)),
@@ -430,12 +413,13 @@ mod tests {
         // A new master has not answered yet; the clocks of the others stay known.
         clocks.watch(true, peers.iter().copied());
         assert!(!clocks.settled());
-        clocks.record_reading(
+        clocks.record_sent(
             peers[3],
-            Some(ClockReading {
+            Some(MasterReading {
                 clock_ms: T,
                 cluster_ms: T,
                 log_ms: T,
+                is_confirmed: false,
             }),
             5_000,
         );
@@ -508,12 +492,13 @@ mod tests {
         let peers = peers();
         clocks.watch(false, peers[..3].iter().copied());
         for (peer, log_ms) in peers.iter().zip([T + 9, T + 9, T]) {
-            clocks.record_reading(
+            clocks.record_sent(
                 *peer,
-                Some(ClockReading {
+                Some(MasterReading {
                     clock_ms: T,
                     cluster_ms: T,
                     log_ms,
+                    is_confirmed: false,
                 }),
                 5_000,
             );

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CertError, ClusterId, SpecError, TaskId, TokenError, clocks::describe_offset};
-use crate::base::{HasKind, Kind, NodeId, PeerId, Role, cbor::CborError, frame::FrameError};
-use crate::net::NetError;
+use ipfs_kit_base::{HasKind, Kind, NodeId, PeerId, Role, cbor::CborError, frame::FrameError};
+use ipfs_kit_net::NetError;
+
+use super::{
+    CertError, ClusterId, SpecError, TaskId, TokenError, clocks::describe_offset, upgrade,
+};
 
 /// An error of the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -180,6 +183,18 @@ pub enum ClusterError {
         /// The reason and its remedy.
         why: String,
     },
+    /// A master refuses a member that was removed.
+    #[error("{member}{}", upgrade::REMOVED)]
+    Removed {
+        /// The member.
+        member: MemberName,
+    },
+    /// The called member has another key of the cluster than the caller.
+    #[error("{message}")]
+    OtherKey {
+        /// The member's message.
+        message: String,
+    },
 }
 
 impl From<NetError> for ClusterError {
@@ -209,7 +224,9 @@ impl HasKind for ClusterError {
             | ClusterError::JoinFailed { .. }
             | ClusterError::Stopped => Kind::Offline,
             ClusterError::Token(e) => e.kind(),
-            ClusterError::Clock { .. } => Kind::Denied,
+            ClusterError::Clock { .. }
+            | ClusterError::Removed { .. }
+            | ClusterError::OtherKey { .. } => Kind::Denied,
             ClusterError::Certificate(e) => e.kind(),
             ClusterError::Spec(e) => e.kind(),
             ClusterError::NoTask { .. } => Kind::NotFound,
@@ -227,42 +244,33 @@ impl HasKind for ClusterError {
     }
 }
 
-/// The suffix of the message with which a master refuses a removed member. Released versions have
-/// no other signal for a removal, so the text must not change.
-pub(crate) const REMOVED: &str = " was removed from the cluster";
+/// A member as a refusal names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberName {
+    Peer(PeerId),
+    Node(NodeId),
+}
 
-impl ClusterError {
-    /// The member that a refusal names as removed: a peer id, or `member` and a node number.
-    fn removed_member(&self) -> Option<&str> {
+impl std::fmt::Display for MemberName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            ClusterError::Refused {
-                kind: Kind::Denied,
-                message,
-            } => message.strip_suffix(REMOVED),
-            _ => None,
+            MemberName::Peer(peer) => write!(f, "{peer}"),
+            MemberName::Node(node) => write!(f, "member {node}"),
         }
     }
+}
 
+impl ClusterError {
     /// Whether a master refused this node because it was removed from the cluster.
-    pub(crate) fn is_member_removed(&self) -> bool {
-        self.removed_member().is_some()
+    pub fn is_member_removed(&self) -> bool {
+        matches!(self, ClusterError::Removed { .. })
     }
 
     /// Whether this error reports the removal of the member with this peer id or node number.
     pub(crate) fn is_removal_of(&self, peer: PeerId, node: Option<NodeId>) -> bool {
-        let Some(named) = self.removed_member() else {
-            return false;
-        };
-        named == peer.to_string() || node.is_some_and(|node| named == format!("member {node}"))
-    }
-
-    /// The error as it is sent to the caller.
-    #[doc(hidden)]
-    pub fn to_wire(&self) -> WireError {
-        WireError {
-            kind: self.kind(),
-            message: self.to_string(),
-        }
+        matches!(self, ClusterError::Removed { member }
+            if *member == MemberName::Peer(peer) || Some(*member) == node.map(MemberName::Node))
     }
 }
 
@@ -273,18 +281,49 @@ pub struct WireError {
     pub kind: Kind,
     /// The error message.
     pub message: String,
+    /// The cause, if the caller acts on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
 }
 
-impl From<WireError> for ClusterError {
-    fn from(e: WireError) -> Self {
-        ClusterError::Refused {
-            kind: e.kind,
-            message: e.message,
+/// The causes of errors that callers tell apart beyond their kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    Removed(MemberName),
+    OtherKey,
+}
+
+impl ClusterError {
+    /// The error as it is sent to the caller.
+    pub fn to_wire(&self) -> WireError {
+        let cause = match *self {
+            ClusterError::Removed { member } => Some(Cause::Removed(member)),
+            ClusterError::OtherKey { .. }
+            | ClusterError::Certificate(CertError::Foreign { .. }) => Some(Cause::OtherKey),
+            _ => None,
+        };
+        WireError {
+            kind: self.kind(),
+            message: self.to_string(),
+            cause,
         }
     }
 }
 
-pub(crate) fn refused(kind: Kind, message: impl Into<String>) -> ClusterError {
+impl From<WireError> for ClusterError {
+    fn from(error: WireError) -> Self {
+        let cause = error.cause.or_else(|| upgrade::cause_in_text(&error));
+        let WireError { kind, message, .. } = error;
+        match cause {
+            Some(Cause::Removed(member)) => ClusterError::Removed { member },
+            Some(Cause::OtherKey) => ClusterError::OtherKey { message },
+            None => ClusterError::Refused { kind, message },
+        }
+    }
+}
+
+pub fn refused(kind: Kind, message: impl Into<String>) -> ClusterError {
     ClusterError::Refused {
         kind,
         message: message.into(),

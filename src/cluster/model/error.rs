@@ -1,6 +1,6 @@
 //! Sans-IO: errors of ids, certificates, join tokens, specs and receipts.
 
-use crate::base::{HasKind, Kind, PeerId, Role, time::utc};
+use ipfs_kit_base::{HasKind, Kind, PeerId, Role, time::utc};
 
 use super::ClusterId;
 

@@ -11,12 +11,13 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{Cid, PeerId, id_text};
+
 use super::{
     bundle::{Python, RUNS_BUNDLES},
     needs::{FEATURE, NEEDS},
     spec::{MAX_PARAM_BYTES, MAX_PARAMS},
 };
-use crate::base::{Cid, PeerId, id_text};
 
 type Params = BTreeMap<String, String>;
 
@@ -29,14 +30,15 @@ pub const BYTES: &str = "ipfs-kit.bytes";
 /// The need and the parameter of a task whose program runs once for each file. The value has the
 /// entries to skip, with `/` between them.
 pub const EACH: &str = "ipfs-kit.each";
-/// As the need [`EACH`], for a worker that keeps a run's standard output apart from the files that
-/// the run writes. Workers up to 0.2.0 wrote both into one file.
+/// As the need [`EACH`], in the tasks that release 0.3.0 submits.
 pub const EACH_SEPARATE: &str = "ipfs-kit.each.2";
+/// As the need [`EACH`], for a worker that reads a run's standard output from a pipe. Earlier
+/// releases gave the run a file, which each opening of `/dev/stdout` emptied.
+pub const EACH_PIPED: &str = "ipfs-kit.each.3";
 /// The parameter with the input entries that all tasks of a stage share, separated by `/`. A worker
 /// may cache them.
 pub const SHARED: &str = "ipfs-kit.shared";
-/// The parameter with the chunker for a task's output. Workers up to 0.2.0 use their default.
-#[doc(hidden)]
+/// The parameter with the chunker for a task's output.
 pub const CHUNKER: &str = "ipfs-kit.chunker";
 /// Part of the error of a task whose handler version is not installed. Released members match this
 /// text.
@@ -69,16 +71,12 @@ pub struct HandlerInfo {
     /// How many of the handler's tasks run at once.
     pub slots: u32,
     /// Whether all of the members know the parameter [`SHARED`].
-    #[doc(hidden)]
     pub caches: bool,
-    /// Whether all of the members meet the need [`EACH_SEPARATE`].
-    #[doc(hidden)]
+    /// Whether all of the members meet the need [`EACH_SEPARATE`]. Only release 0.3.0 reads it.
     pub separates_stdout: bool,
     /// Whether any of the members runs bundles.
-    #[doc(hidden)]
     pub bundles: bool,
     /// The Pythons with which the members run bundles.
-    #[doc(hidden)]
     pub pythons: BTreeSet<Python>,
 }
 
@@ -149,16 +147,10 @@ pub fn required_version(params: &Params) -> Option<&str> {
         .find_map(|need| need.strip_prefix(VERSION))
 }
 
-/// Makes the program run once for each file of the input, except in the entries `shared`.
+/// Makes the program run once for each file of the input, except in the entries `shared`. Needs
+/// count in the key of a cached result, so no result of a worker without [`EACH_PIPED`] is reused.
 pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
-    add_need(params, EACH);
-    params.insert(EACH.into(), shared.join("/"));
-}
-
-/// As [`run_for_each_file`], but only on workers that meet [`EACH_SEPARATE`]. Needs count in the
-/// key of a cached result, so the results of other workers are not reused either.
-pub fn run_with_separate_stdout(params: &mut Params, shared: &[&str]) {
-    add_need(params, EACH_SEPARATE);
+    add_need(params, EACH_PIPED);
     params.insert(EACH.into(), shared.join("/"));
 }
 
@@ -241,7 +233,7 @@ impl Invocation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::model::{Needs, spec::tests::cid};
+    use crate::model::{Needs, spec::tests::cid};
 
     #[test]
     fn requests_are_needs_that_the_handler_does_not_see() {
@@ -254,8 +246,8 @@ mod tests {
         send_program(&mut params, cid("program"), author);
 
         let fits = |allowed: &str| {
-            let features =
-                ["gpu", EACH, &version_feature(&version), allowed].map(|name| format!("#{name}"));
+            let features = ["gpu", EACH_PIPED, &version_feature(&version), allowed]
+                .map(|name| format!("#{name}"));
             Needs::of(&params).unwrap().are_met_by(&features)
         };
         assert!(

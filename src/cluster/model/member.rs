@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Multiaddr, NodeId, PeerId, Role};
+use ipfs_kit_base::{Multiaddr, NodeId, PeerId, Role};
 
 /// A master in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

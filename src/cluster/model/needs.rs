@@ -117,7 +117,6 @@ impl Needs {
     }
 
     /// The needs that have a number, which a task reserves.
-    #[doc(hidden)]
     pub fn amounts(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0
             .iter()

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, NodeId};
+use ipfs_kit_base::{Cid, NodeId};
 
 use super::TaskId;
 

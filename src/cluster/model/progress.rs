@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, NodeId, PeerId};
+
 use super::{Fence, TaskId, TaskRecord, TaskSpec, TaskState};
-use crate::base::{Cid, NodeId, PeerId};
 
 /// A log index and the time of its entry.
 type LogPosition = (u64, u64);
@@ -19,7 +20,7 @@ pub struct Progress(TaskState, LogPosition, LogPosition, Attempt, Ending);
 
 impl TaskRecord {
     /// The record of a task that the log entry at `index` has just accepted.
-    pub(crate) fn pending(id: TaskId, spec: TaskSpec, index: u64, time_ms: u64) -> Self {
+    pub fn pending(id: TaskId, spec: TaskSpec, index: u64, time_ms: u64) -> Self {
         let accepted = (index, time_ms);
         let attempt = (0, None, None, None, 0);
         Progress(
@@ -34,7 +35,7 @@ impl TaskRecord {
 }
 
 impl Progress {
-    pub(crate) fn of(record: &TaskRecord) -> Self {
+    pub fn of(record: &TaskRecord) -> Self {
         let fence = record.fence.map(|fence| (fence.epoch, fence.index));
         Progress(
             record.state,
@@ -51,7 +52,7 @@ impl Progress {
         )
     }
 
-    pub(crate) fn into_record(self, id: TaskId, spec: TaskSpec) -> TaskRecord {
+    pub fn into_record(self, id: TaskId, spec: TaskSpec) -> TaskRecord {
         let Progress(
             state,
             (accepted_index, accepted_ms),

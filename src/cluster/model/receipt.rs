@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, Keypair, PeerId, Role};
+use ipfs_kit_base::{Cid, Keypair, PeerId, Role};
 
 use super::{
     Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState, batch::signed_or_proven,
@@ -10,9 +10,6 @@ use super::{
 };
 
 pub(super) const TAG: &[u8] = b"ipfs-kit task receipt v1\0";
-
-/// The largest encoded receipt, in bytes.
-pub const MAX_RECEIPT_BYTES: usize = 8 * 1024;
 
 /// The content of a receipt.
 // Receipts are few and short-lived: a box would cost more than the memory it saves.
@@ -124,11 +121,10 @@ impl Receipt {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::cbor;
+
     use super::*;
-    use crate::{
-        base::cbor,
-        cluster::model::{ClusterKey, Subject, spec::tests::cid},
-    };
+    use crate::model::{ClusterKey, Subject, spec::tests::cid};
 
     fn sample(role: Role) -> (ClusterKey, Receipt) {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
@@ -159,7 +155,7 @@ mod tests {
         let (cluster, receipt) = sample(Role::Master);
         receipt.verify(&cluster.id(), 5).unwrap();
 
-        let back: Receipt = cbor::from_slice(&cbor::to_vec(&receipt), MAX_RECEIPT_BYTES).unwrap();
+        let back: Receipt = cbor::from_slice(&cbor::to_vec(&receipt), 8 * 1024).unwrap();
         assert_eq!(back, receipt);
         assert!(
             receipt

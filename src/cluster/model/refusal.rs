@@ -2,11 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Keypair, Kind, Role};
+
 use super::{
     Certificate, ClusterId, SpecError, TaskId,
     cert::{message, signed_by},
 };
-use crate::base::{Keypair, Kind, Role};
 
 const TAG: &[u8] = b"ipfs-kit task refusal v1\0";
 
@@ -68,7 +69,7 @@ impl Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::model::{ClusterKey, Subject};
+    use crate::model::{ClusterKey, Subject};
 
     #[test]
     fn only_a_masters_unchanged_refusal_verifies() {

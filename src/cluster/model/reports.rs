@@ -1,10 +1,11 @@
-//! Sans-IO: the types of `task logs` and `task explain`: a task's output, and the reasons for its
-//! placement.
+//! Sans-IO: the types of `task logs`, `task explain` and `cluster ok-to-stop`: a task's output, the
+//! reasons for its placement, and what depends on a member.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Fence, TaskState, task::FailedAttempt};
-use crate::base::{PeerId, Role};
+use ipfs_kit_base::{Cid, PeerId, Role};
+
+use super::{Fence, TaskId, TaskState, task::FailedAttempt};
 
 /// A part of the output of a task's last attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,4 +49,50 @@ pub struct MemberFit {
     pub role: Role,
     /// A note for users: that the member can take the task, or why it cannot.
     pub note: String,
+}
+
+/// The most roots in [`Dependents`]; with that many, more may follow.
+pub const MAX_DEPENDENT_ROOTS: usize = 10_000;
+
+/// Asks a member for its [`Dependents`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DependentsQuery {
+    /// Whether the member's disk is to be destroyed. Otherwise only tasks and their inputs count.
+    pub with_disk: bool,
+    /// The number of roots that earlier responses have listed.
+    pub skip: usize,
+}
+
+/// The work and the data that depend on a member, and that only it knows of.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Dependents {
+    /// The tasks whose programs run, including those that have been told to stop.
+    pub programs: Vec<TaskId>,
+    /// The roots that the member holds for its own users.
+    pub roots: Vec<(Cid, RootUse)>,
+    /// The names of its IPNS keys.
+    pub keys: Vec<String>,
+    /// Whether it publishes a name with the key of its identity.
+    pub has_name: bool,
+}
+
+/// Why a member holds a root of its own.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RootUse {
+    /// A local pin.
+    Pin,
+    /// The files tree.
+    Files,
+    /// The input of a task that the member has submitted.
+    Input(TaskId),
+    /// Any other lasting hold.
+    Other,
+}
+
+impl RootUse {
+    /// Whether the response to `query` lists such roots.
+    pub fn is_wanted_by(self, query: DependentsQuery) -> bool {
+        query.with_disk || matches!(self, RootUse::Input(_))
+    }
 }

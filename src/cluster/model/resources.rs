@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{NodeId, PeerId, Role};
+use ipfs_kit_base::{NodeId, PeerId, Role};
 
 /// The interval between the samples of a trend, in milliseconds.
 const SAMPLE_INTERVAL_MS: u64 = 5 * 60_000;

@@ -74,15 +74,16 @@ impl RoundTrip {
     }
 
     /// When the last response arrived.
-    pub fn measured_at(&self) -> Instant {
+    pub(crate) fn measured_at(&self) -> Instant {
         self.measured_at
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::time;
+
     use super::*;
-    use crate::base::time;
 
     const fn ms(count: u64) -> Duration {
         Duration::from_millis(count)

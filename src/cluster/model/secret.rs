@@ -11,13 +11,14 @@ use hmac::Mac;
 use libp2p::identity::ed25519;
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{PeerId, Role, text_file};
+
 use super::token::mac;
-use crate::base::{PeerId, Role};
 
 const PREFIX: &str = "ipks1_";
 const CHECKSUM_BYTES: usize = 4;
 /// The most secrets that are valid at once.
-pub const MAX_SECRETS: usize = 8;
+pub(crate) const MAX_SECRETS: usize = 8;
 
 /// A cluster secret, which admits its holder in the secret's role and in lesser ones.
 #[derive(Clone, PartialEq, Eq)]
@@ -82,7 +83,7 @@ impl Secret {
     }
 
     /// What a master's secret has in common with those that derive from it. It admits no node.
-    pub(crate) fn public(&self) -> [u8; 32] {
+    pub fn public(&self) -> [u8; 32] {
         self.public
     }
 
@@ -95,7 +96,7 @@ impl Secret {
     }
 
     /// Checks, in constant time, a proof of the secret of `role`; returns the master's own proof.
-    pub fn countersign(
+    pub(crate) fn countersign(
         &self,
         role: Role,
         proof: &[u8; 32],
@@ -110,7 +111,12 @@ impl Secret {
     }
 
     /// Checks the result of [`Secret::countersign`].
-    pub fn is_countersigned(&self, signature: &[u8], caller: &PeerId, master: &PeerId) -> bool {
+    pub(crate) fn is_countersigned(
+        &self,
+        signature: &[u8],
+        caller: &PeerId,
+        master: &PeerId,
+    ) -> bool {
         ed25519::PublicKey::try_from_bytes(&self.public)
             .is_ok_and(|key| key.verify(&statement(caller, master), signature))
     }
@@ -129,19 +135,11 @@ impl Secret {
     /// Reads a secret from each line that is neither empty nor a comment. Errors never quote the
     /// file.
     pub fn parse_all(file: &[u8]) -> Result<Vec<Secret>, String> {
-        // Secrets are ASCII. So is the UTF-16 that PowerShell writes, once its byte order mark and
-        // its zero bytes are removed.
-        let boms: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
-        let body = boms
-            .iter()
-            .find_map(|bom| file.strip_prefix(*bom))
-            .unwrap_or(file);
-        let text = String::from_utf8_lossy(body)
-            .replace(['\0', '\u{feff}'], "")
-            .replace("\r\n", "\n");
+        let text =
+            text_file::read_lossy(file, file.len() as u64).map_err(|error| error.to_string())?;
 
         let mut secrets = Vec::new();
-        for (line, number) in text.split(['\n', '\r']).map(str::trim).zip(1..) {
+        for (line, number) in text.lines().map(str::trim).zip(1..) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }

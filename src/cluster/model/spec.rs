@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::base::{Cid, Keypair, PeerId, Role, id_text};
+use ipfs_kit_base::{Cid, Keypair, PeerId, Role, id_text};
 
 use super::{
     Certificate, ClusterId, Needs, SpecError, TaskId, batch::signed_or_proven, cert::message,
@@ -21,13 +21,13 @@ pub const MAX_LIFE_MS: u64 = 24 * 3600 * 1000;
 /// How far a receiver's clock may be behind the author's, in milliseconds.
 pub const CLOCK_SKEW_MS: u64 = 60_000;
 /// The largest encoded signed spec, in bytes.
-pub const MAX_SPEC_BYTES: usize = 32 * 1024;
+pub(crate) const MAX_SPEC_BYTES: usize = 32 * 1024;
 /// The longest kind, in bytes.
 pub const MAX_KIND_BYTES: usize = 64;
 /// The most parameters a spec may carry.
-pub const MAX_PARAMS: usize = 32;
+pub(crate) const MAX_PARAMS: usize = 32;
 /// All parameters' names and values together, in bytes.
-pub const MAX_PARAM_BYTES: usize = 8 * 1024;
+pub(crate) const MAX_PARAM_BYTES: usize = 8 * 1024;
 
 /// The parameter that names a CID whose holders should run the task, if that is not the input
 /// itself.
@@ -40,9 +40,12 @@ pub const BULK: &str = "ipfs-kit.bulk";
 /// The parameter of a job's task. Its author asks a master for the outcome and the worker for the
 /// result, so neither is published. Its value is empty.
 pub const IN_JOB: &str = "ipfs-kit.job";
+/// The parameter that names the token which submitted a task, if that token cannot read the tasks
+/// of others.
+pub const SUBMITTER: &str = "ipfs-kit.submitter";
 /// The parameter that the leader adds to an assignment that is not the task's first. Its value is
 /// empty.
-pub(in crate::cluster) const RETRY: &str = "ipfs-kit.retry";
+pub const RETRY: &str = "ipfs-kit.retry";
 
 /// A task to run. Its hash is the task's id, so a spec that arrives twice is one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,13 +89,12 @@ impl TaskSpec {
     /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. A
     /// full cluster may delete its record early. Its nonce begins with this time, as a big-endian
     /// u64 at most 24 hours before the deadline.
-    pub fn transient_since(&self) -> Option<u64> {
+    pub(crate) fn transient_since(&self) -> Option<u64> {
         let created_ms = u64::from_be_bytes(*self.nonce.first_chunk()?);
         (self.not_after_ms.checked_sub(created_ms)? <= MAX_LIFE_MS).then_some(created_ms)
     }
 
     /// Makes the task transient.
-    #[doc(hidden)]
     pub fn transient(mut self, now_ms: u64) -> Self {
         self.nonce[..8].copy_from_slice(&now_ms.to_be_bytes());
         self
@@ -118,7 +120,7 @@ impl TaskSpec {
 
     /// The checks of the state machine. Masters of all versions must agree on them, so they never
     /// change.
-    pub(in crate::cluster) fn check_sizes(&self) -> Result<(), SpecError> {
+    pub fn check_sizes(&self) -> Result<(), SpecError> {
         let malformed = |why: String| Err(SpecError::Malformed { why });
         let kind_char =
             |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
@@ -149,11 +151,7 @@ impl TaskSpec {
     }
 
     /// Checks limits, cluster and deadline.
-    pub(in crate::cluster) fn check(
-        &self,
-        cluster: &ClusterId,
-        now_ms: u64,
-    ) -> Result<(), SpecError> {
+    pub fn check(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
         self.check_shape()?;
         if self.cluster != *cluster {
             return Err(SpecError::Foreign {
@@ -239,13 +237,12 @@ pub fn check_author(role: Role, kind: &str) -> Result<(), &'static str> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
-    use crate::{
-        base::{Block, Codec, Hash, cbor},
-        cluster::model::{ClusterKey, Subject},
-    };
+    use ipfs_kit_base::{Block, Codec, Hash, cbor};
 
-    pub fn cid(text: &str) -> Cid {
+    use super::*;
+    use crate::model::{ClusterKey, Subject};
+
+    pub(crate) fn cid(text: &str) -> Cid {
         *Block::new(
             Codec::Raw,
             Hash::Sha2_256,

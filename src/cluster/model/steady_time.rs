@@ -29,7 +29,7 @@ fn confirmation_ms(gap_ms: u64) -> u64 {
 
 /// What a master keeps across a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SavedTime {
+pub struct SavedTime {
     /// The confirmed time, in milliseconds since 1970.
     pub confirmed_ms: u64,
     /// How long a gap has waited, so that a master which never runs for long confirms it too.
@@ -38,7 +38,7 @@ pub(crate) struct SavedTime {
 
 /// A difference between the masters' clocks and the confirmed time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Jump {
+pub struct Jump {
     /// How far the clocks are ahead, or behind if negative.
     pub ahead_ms: i64,
     /// Whether the cluster's clock ignores the jump. Otherwise only expiry does.
@@ -73,7 +73,7 @@ pub(crate) struct SteadyTime {
 
 impl SteadyTime {
     /// Starts from a time that is taken to be right.
-    pub fn new(confirmed_ms: u64, boot_ms: u64) -> Self {
+    pub(crate) fn new(confirmed_ms: u64, boot_ms: u64) -> Self {
         let offset = difference(confirmed_ms, boot_ms);
         SteadyTime {
             phase: Phase::Following,
@@ -86,7 +86,7 @@ impl SteadyTime {
     }
 
     /// Continues after a downtime of unknown length.
-    pub fn resume(saved: SavedTime, boot_ms: u64) -> Self {
+    pub(crate) fn resume(saved: SavedTime, boot_ms: u64) -> Self {
         SteadyTime {
             phase: Phase::Unconfirmed,
             shown_offset: None,
@@ -96,7 +96,7 @@ impl SteadyTime {
         }
     }
 
-    pub fn saved(&self, boot_ms: u64) -> SavedTime {
+    pub(crate) fn saved(&self, boot_ms: u64) -> SavedTime {
         SavedTime {
             confirmed_ms: self.confirmed_ms(boot_ms),
             waited_ms: match self.phase {
@@ -106,21 +106,21 @@ impl SteadyTime {
         }
     }
 
-    pub fn is_resumed(&self) -> bool {
+    pub(crate) fn is_resumed(&self) -> bool {
         self.is_resumed
     }
 
     /// Whether the cluster's clock is the confirmed time.
-    pub fn is_confirmed(&self) -> bool {
+    pub(crate) fn is_confirmed(&self) -> bool {
         self.phase != Phase::Unconfirmed
     }
 
-    pub fn confirmed_ms(&self, boot_ms: u64) -> u64 {
+    pub(crate) fn confirmed_ms(&self, boot_ms: u64) -> u64 {
         time_at(self.confirmed_offset, boot_ms)
     }
 
     /// The cluster's clock while the masters' clocks show `shown_ms`.
-    pub fn clock_ms(&self, shown_ms: u64, boot_ms: u64) -> u64 {
+    pub(crate) fn clock_ms(&self, shown_ms: u64, boot_ms: u64) -> u64 {
         match self.phase {
             Phase::Following => shown_ms,
             Phase::Holding => self.confirmed_ms(boot_ms),
@@ -129,7 +129,7 @@ impl SteadyTime {
     }
 
     /// Takes the time that the masters' clocks show.
-    pub fn observe(&mut self, shown_ms: u64, boot_ms: u64) {
+    pub(crate) fn observe(&mut self, shown_ms: u64, boot_ms: u64) {
         // Every jump starts the wait again.
         let offset = difference(shown_ms, boot_ms);
         let before = self.shown_offset.replace(offset);
@@ -159,7 +159,7 @@ impl SteadyTime {
     }
 
     /// The jump that the last observation found.
-    pub fn jump(&self, boot_ms: u64) -> Option<Jump> {
+    pub(crate) fn jump(&self, boot_ms: u64) -> Option<Jump> {
         let ahead_ms = self.shown_offset?.saturating_sub(self.confirmed_offset);
         (ahead_ms.unsigned_abs() > MAX_STEP_MS).then(|| Jump {
             ahead_ms,

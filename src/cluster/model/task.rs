@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Cid, NodeId, PeerId};
+use ipfs_kit_base::{Cid, NodeId, PeerId};
 
 use super::{TaskId, TaskSpec};
 

@@ -8,15 +8,12 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
-use crate::base::{PeerId, Role, cbor};
+use ipfs_kit_base::{PeerId, Role, cbor};
 
 use super::{ClusterId, ClusterKey, TokenError};
 
 const PREFIX: &str = "ipk1_";
 const MAX_TOKEN_BYTES: usize = 512;
-
-/// Default lifetime of a token, in milliseconds (24 hours).
-pub const TOKEN_MS: u64 = 24 * 3600 * 1000;
 
 /// The HMAC-SHA256 of a list of byte strings.
 pub(super) fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {

@@ -4,8 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Multiaddr, NodeId, PeerId, Role};
+
 use super::{Certificate, ClusterId, MemberState, Receipt, TaskId};
-use crate::base::{Multiaddr, NodeId, PeerId, Role};
 
 /// This node's membership in its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +68,6 @@ pub struct MemberStatus {
 
 impl MemberStatus {
     /// The typed form of `state`, which is text on the wire; `None` if this build does not know it.
-    #[doc(hidden)]
     pub fn shown_state(&self) -> Option<ShownState> {
         ShownState::parse(&self.state)
     }
@@ -83,7 +83,7 @@ pub enum ShownState {
 }
 
 impl ShownState {
-    pub(crate) fn new(logged: MemberState, is_silent: bool) -> Self {
+    pub fn new(logged: MemberState, is_silent: bool) -> Self {
         if logged == MemberState::Alive && is_silent {
             Self::Suspect
         } else {

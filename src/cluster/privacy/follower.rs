@@ -5,13 +5,14 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{timeout, timeout_at};
 
+use ipfs_kit_base::{PeerId, backoff::Backoff, cbor, frame, retry::Retry, time};
+use ipfs_kit_net::{Class, NetError};
+
 use super::{
     DELAY_PER_MEMBER, IDLE_TIMEOUT, MAX_FRAME_BYTES, PROTOCOL, REVIEW_INTERVAL, RosterFeed,
     roster::{Opening, Roster},
 };
-use crate::base::{PeerId, backoff::Backoff, cbor, frame, retry::Retry, time};
-use crate::cluster::link::Link;
-use crate::net::{Class, NetError};
+use crate::link::Link;
 
 /// The first retries are quick, since a starting member of a private cluster exchanges content only
 /// with masters until it has a roster.
@@ -69,6 +70,7 @@ async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
     .await
     .ok()?;
     if matches!(opened, Err(NetError::Unsupported { .. })) {
+        feed.link.net.filter().set_awaits_mode(false);
         feed.is_answered.send_replace(true);
     }
     let (_, mut stream) = opened.ok()?;

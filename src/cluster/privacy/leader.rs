@@ -4,19 +4,20 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use super::{
-    HEARTBEAT_INTERVAL, REVIEW_INTERVAL, RosterFeed,
-    roster::{Members, Roster},
-};
-use crate::base::{
+use ipfs_kit_base::{
     CollectMap, PeerId,
     retry::{self, Retry},
     time,
 };
-use crate::cluster::membership::leechers;
-use crate::cluster::raft::{Raft, State};
-use crate::cluster::settings::privacy::{self, Policy};
-use crate::cluster::state::{
+
+use super::{
+    HEARTBEAT_INTERVAL, REVIEW_INTERVAL, RosterFeed,
+    roster::{Members, Roster},
+};
+use crate::membership::leechers;
+use crate::raft::{Raft, State};
+use crate::settings::privacy::{self, Policy};
+use crate::state::{
     Event, StateError, admission::RemovedLeechers, rows::Table, settings::Settings,
 };
 

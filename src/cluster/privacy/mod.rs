@@ -14,16 +14,18 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{Semaphore, watch};
 
+use ipfs_kit_base::PeerId;
+use ipfs_kit_net::Privacy;
+
 use self::roster::{Roster, Step};
 use super::{
-    link::{Link, RpcRequest, member_messages::MembersRequest},
+    link::Link,
     local::{boot_ms, privacy_marks},
     membership::contacts,
     model::ClusterError,
     settings::privacy::{PRIVATE, Policy},
 };
-use crate::base::PeerId;
-use crate::net::Privacy;
+use crate::link::ask;
 
 const PROTOCOL: &str = "/ipfs-kit/roster/1.0.0";
 /// How often the leader confirms an unchanged roster.
@@ -127,6 +129,7 @@ impl RosterFeed {
             }
             // A failure is tried again with each heartbeat, and shows in `warnings`.
             let _ = privacy_marks::apply(net, repo.dir(), privacy);
+            net.filter().set_awaits_mode(false);
         });
 
         let step = before
@@ -184,7 +187,7 @@ impl RosterFeed {
         })
     }
 
-    /// The connected members whose release serves every peer.
+    /// The connected members that are older than the previous release.
     pub fn outdated_members(&self) -> Vec<PeerId> {
         let admitted = self.link.net.filter().admitted();
         let mut outdated = self.link.outdated_peers();
@@ -203,8 +206,8 @@ impl RosterFeed {
             tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             let warnings = self.warnings();
             if !warnings.is_empty() {
-                let request = RpcRequest::Members(MembersRequest::PrivacyGap(warnings.join(". ")));
-                let _ = self.link.call_leader(request, HEARTBEAT_INTERVAL).await;
+                let call = ask::PrivacyGap(warnings.join(". "));
+                let _ = self.link.ask_leader(call, HEARTBEAT_INTERVAL).await;
             }
         }
     }
@@ -237,8 +240,8 @@ impl RosterFeed {
 
         for peer in self.outdated_members() {
             warnings.push(format!(
-                "{peer} runs an earlier release that serves its copies to every peer, so it gets \
-                 no tasks; upgrade it"
+                "{peer} runs a release before 0.3.0, which may serve its copies to every peer; \
+                 upgrade it"
             ));
         }
         warnings

@@ -5,14 +5,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::base::{PeerId, cbor};
-use crate::cluster::{model::Certificate, settings::privacy::Policy};
+use ipfs_kit_base::{PeerId, cbor};
+
+use crate::{model::Certificate, settings::privacy::Policy};
 
 /// The members. For a leecher, the value is its certificate's expiry in milliseconds since 1970.
-pub type Members = BTreeMap<PeerId, Option<u64>>;
+pub(super) type Members = BTreeMap<PeerId, Option<u64>>;
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Roster {
+pub(super) struct Roster {
     pub policy: Policy,
     pub members: Members,
     /// The hash of `members`.
@@ -21,7 +22,7 @@ pub struct Roster {
 
 /// A member's first frame.
 #[derive(Serialize, Deserialize)]
-pub struct Opening {
+pub(super) struct Opening {
     pub certificate: Certificate,
     /// The digest of the member's current roster, so that the master need not send it again.
     #[serde(with = "serde_bytes")]
@@ -30,7 +31,7 @@ pub struct Opening {
 
 /// A master's frame.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Update {
+pub(super) struct Update {
     policy: Policy,
     /// Whether `added` replaces all members.
     is_whole: bool,
@@ -41,20 +42,20 @@ pub struct Update {
 /// The update from one roster to the next. It is computed once, for all members that have the
 /// first.
 #[derive(Clone)]
-pub struct Step {
+pub(super) struct Step {
     pub from_digest: [u8; 32],
     pub update: Arc<Update>,
 }
 
 impl Roster {
-    pub fn step_from(&self, before: &Roster) -> Step {
+    pub(crate) fn step_from(&self, before: &Roster) -> Step {
         Step {
             from_digest: before.digest,
             update: Arc::new(self.since(Some(before))),
         }
     }
 
-    pub fn new(policy: Policy, members: Members) -> Self {
+    pub(super) fn new(policy: Policy, members: Members) -> Self {
         Roster {
             digest: Sha256::digest(cbor::to_vec(&members)).into(),
             policy,
@@ -63,7 +64,7 @@ impl Roster {
     }
 
     /// The update for a member that has `known`.
-    pub fn since(&self, known: Option<&Roster>) -> Update {
+    pub(super) fn since(&self, known: Option<&Roster>) -> Update {
         let unchanged = Update {
             policy: self.policy,
             ..Update::default()
@@ -95,7 +96,7 @@ impl Roster {
     }
 
     /// The roster after an update; `None` after a heartbeat.
-    pub fn updated(&self, update: Update) -> Option<Roster> {
+    pub(super) fn updated(&self, update: Update) -> Option<Roster> {
         let Update {
             policy,
             is_whole,

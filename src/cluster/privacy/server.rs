@@ -6,18 +6,19 @@ use std::sync::Arc;
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::timeout;
 
+use ipfs_kit_base::{PeerId, Role, frame};
+use ipfs_kit_net::{Class, Inbound};
+
 use super::{
     Confirmed, DELAY_PER_MEMBER, HEARTBEAT_INTERVAL, IDLE_TIMEOUT, MAX_FRAME_BYTES, PROTOCOL,
     RosterFeed,
     roster::{Opening, Roster},
 };
-use crate::base::{PeerId, Role, frame};
-use crate::cluster::local::{
+use crate::local::{
     boot_ms,
     peer_limits::{PeerLimits, Permit},
 };
-use crate::cluster::membership::admission;
-use crate::net::{Class, Inbound};
+use crate::membership::admission;
 
 const ACCEPT_BACKLOG: usize = 256;
 const MAX_OPENING_BYTES: usize = 4096;

@@ -25,22 +25,22 @@ pub(super) struct Background {
 
 impl Background {
     /// Those of the running task.
-    pub fn current() -> Self {
+    pub(super) fn current() -> Self {
         CURRENT.try_with(Background::clone).unwrap_or_default()
     }
 
     /// Counts `work` as one of the tasks, and also those that openraft spawns in it.
-    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+    pub(super) fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         self.tracker.track_future(CURRENT.scope(self.clone(), work))
     }
 
     /// Completes when requests to other masters have to be given up.
-    pub fn ending(&self) -> WaitForCancellationFutureOwned {
+    pub(super) fn ending(&self) -> WaitForCancellationFutureOwned {
         self.ending.clone().cancelled_owned()
     }
 
     /// Gives up the requests, and waits for the tasks. Call it after openraft's shutdown.
-    pub async fn end(&self) {
+    pub(super) async fn end(&self) {
         self.ending.cancel();
         self.tracker.close();
 
@@ -50,7 +50,7 @@ impl Background {
     }
 
     /// The number of tasks that have not ended.
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.tracker.len()
     }
 }

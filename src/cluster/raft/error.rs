@@ -1,7 +1,8 @@
 //! Sans-IO: errors of proposals, reads and membership changes.
 
-use crate::base::{HasKind, Kind, NodeId, PeerId};
-use crate::cluster::model::MasterInfo;
+use ipfs_kit_base::{HasKind, Kind, NodeId, PeerId};
+
+use crate::model::MasterInfo;
 
 /// The error of a proposal, a read or a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -13,9 +13,10 @@ use std::{
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{MissedTickBehavior, interval};
 
+use ipfs_kit_base::{PeerId, Tasks, time};
+
 use super::{OpenRaft, options::Timing, timer_clock::TimerClock};
-use crate::base::{PeerId, Tasks, time};
-use crate::cluster::local::round_trips::RoundTrips;
+use crate::local::round_trips::RoundTrips;
 
 /// Time limit for the response to a heartbeat. A vote takes two round trips within the shortest
 /// election timeout, so a longer limit would keep a leader that no election can replace.
@@ -72,7 +73,7 @@ pub(super) struct Stopwatch {
 }
 
 impl Stopwatch {
-    pub fn new(peer: PeerId, round_trips: RoundTrips) -> Self {
+    pub(super) fn new(peer: PeerId, round_trips: RoundTrips) -> Self {
         Stopwatch {
             peer,
             round_trips,
@@ -80,11 +81,11 @@ impl Stopwatch {
         }
     }
 
-    pub fn record_request(&mut self) {
+    pub(crate) fn record_request(&mut self) {
         self.sent.push_back(time::now());
     }
 
-    pub fn record_response(&mut self) {
+    pub(crate) fn record_response(&mut self) {
         if let Some(sent) = self.sent.pop_front() {
             let took = time::now().duration_since(sent);
             self.round_trips.record(self.peer, took);

@@ -8,8 +8,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Kind, NodeId, cbor};
-use crate::cluster::model::ClusterError;
+use ipfs_kit_base::{Kind, NodeId, cbor};
+
+use crate::model::ClusterError;
 
 const FILE: &str = "identity";
 const MAX_BYTES: usize = 1024;
@@ -26,7 +27,7 @@ struct Identity {
 
 /// Checks that the log in `dir` belongs to `node` and the repo `storage_id`; writes the file for an
 /// empty log.
-pub(crate) fn bind(
+pub(super) fn bind(
     dir: &Path,
     node: NodeId,
     storage_id: [u8; 16],
@@ -74,7 +75,7 @@ pub(crate) fn bind(
 }
 
 /// Checks the identity of a log that is not empty, without writing.
-pub(crate) fn check(dir: &Path, node: NodeId, storage_id: [u8; 16]) -> Result<(), ClusterError> {
+pub fn check(dir: &Path, node: NodeId, storage_id: [u8; 16]) -> Result<(), ClusterError> {
     bind(dir, node, storage_id, false)
 }
 
@@ -92,5 +93,5 @@ fn write(dir: &Path, identity: &Identity) -> io::Result<()> {
 /// Fuzzes the decoder of the identity file.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(file: &[u8]) {
-    crate::cluster::model::check_round_trip::<Identity>(file);
+    crate::model::check_round_trip::<Identity>(file);
 }

@@ -6,12 +6,10 @@ use std::time::Duration;
 use futures::{AsyncRead, AsyncWrite, future::BoxFuture};
 use tokio::sync::mpsc;
 
-use crate::base::{PeerId, Tasks};
-use crate::cluster::model::MasterInfo;
-use crate::net::{Class, Peers, Streams};
+use ipfs_kit_base::{PeerId, Tasks};
+use ipfs_kit_net::{Class, Peers, Streams};
 
-#[allow(deprecated)]
-pub use super::compat::{InboundLink, Lane};
+use crate::model::MasterInfo;
 
 /// The protocol of votes, appends and leader transfer.
 pub const RAFT_PROTOCOL: &str = "/ipfs-kit/raft/1.0.0";

@@ -1,4 +1,4 @@
-//! openraft's log storage over the write-ahead log of [`store`](crate::store).
+//! openraft's log storage over the write-ahead log of [`store`](ipfs_kit_store).
 
 use std::{
     fmt::Debug,
@@ -16,7 +16,7 @@ use openraft::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use crate::store::{Recovered, Wal};
+use ipfs_kit_store::{Recovered, Wal};
 
 use super::{
     stored,
@@ -57,7 +57,7 @@ struct Metadata {
 
 impl LogStore {
     /// Opens the log from what the write-ahead log has recovered.
-    pub async fn open(wal: Wal, recovered: Recovered) -> io::Result<Self> {
+    pub(super) async fn open(wal: Wal, recovered: Recovered) -> io::Result<Self> {
         let read =
             |bytes: &Option<Vec<u8>>| bytes.as_deref().map(decode_small::<LogIdOf>).transpose();
         let vote = recovered
@@ -109,23 +109,23 @@ impl LogStore {
     }
 
     /// The id of the last entry, or of the last purged one.
-    pub fn last(&self) -> Option<LogIdOf> {
+    pub(super) fn last(&self) -> Option<LogIdOf> {
         self.meta().last
     }
 
     /// Watches the index of the entry that was appended last.
-    pub fn appended(&self) -> watch::Receiver<u64> {
+    pub(super) fn appended(&self) -> watch::Receiver<u64> {
         self.appended.subscribe()
     }
 
     /// Whether the log has never had a vote or an entry.
-    pub fn is_pristine(&self) -> bool {
+    pub(crate) fn is_pristine(&self) -> bool {
         let meta = self.meta();
         meta.vote.is_none() && meta.last.is_none()
     }
 
     /// The id of the last purged entry.
-    pub fn purged(&self) -> Option<LogIdOf> {
+    pub(super) fn purged(&self) -> Option<LogIdOf> {
         self.meta().purged
     }
 

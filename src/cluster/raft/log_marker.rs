@@ -7,7 +7,9 @@ use std::{
     path::Path,
 };
 
-use crate::{base::NodeId, cluster::model::ClusterId};
+use ipfs_kit_base::NodeId;
+
+use crate::model::ClusterId;
 
 /// The most bytes read of the marker.
 const MAX_BYTES: u64 = 1024;

@@ -8,8 +8,8 @@
 //! `state_machine.rs` and `network.rs` implement openraft's traits.
 
 mod background;
-mod compat;
 mod error;
+mod faults;
 mod heartbeats;
 mod identity;
 pub mod link;
@@ -40,12 +40,13 @@ use tokio::{
     time::timeout,
 };
 
+use ipfs_kit_base::{Multiaddr, NodeId, PeerId, Tasks};
+
 use super::{
     local::{clock::Clock, round_trips::RoundTrips},
     model::{ClusterError, MasterInfo},
     state::{Command, Event, KvTables, Reply, Request, StateReader},
 };
-use crate::base::{Multiaddr, NodeId, PeerId, Tasks};
 use background::Background;
 use proposer::{LogClock, Proposer};
 use state_machine::StateMachine;
@@ -53,9 +54,11 @@ use timer_clock::TimerClock;
 use types::{MasterNode, TypeConfig};
 
 #[cfg(any(fuzzing, test))]
-pub(crate) use {
-    identity::fuzz as fuzz_identity, snapshot::fuzz as fuzz_snapshot, types::fuzz as fuzz_record,
-};
+pub(crate) use identity::fuzz as fuzz_identity;
+#[cfg(any(fuzzing, test))]
+pub(crate) use snapshot::fuzz as fuzz_snapshot;
+#[cfg(any(fuzzing, test))]
+pub(crate) use types::fuzz as fuzz_record;
 mod snapshot;
 mod snapshot_messages;
 mod start;
@@ -70,14 +73,14 @@ mod types;
 mod wire;
 
 pub use error::ProposeError;
-pub(crate) use identity::check as check_identity;
+pub use identity::check as check_identity;
 pub use link::{Link, NetLink};
 pub use options::{Authorise, CertifiedMasters, RaftOptions, RaftStatus, SnapshotPolicy, Timing};
-pub(crate) use recovery::{NewEpoch, renew};
-pub(crate) use snapshot::{check as check_snapshot, read_rows as read_snapshot};
-pub(crate) use start::discard_ended;
+pub use recovery::{NewEpoch, renew};
+pub use snapshot::read_rows as read_snapshot;
+pub use start::discard_ended;
 
-pub(crate) use status::{RaftGroup, RaftPeer};
+pub use status::{RaftGroup, RaftPeer};
 
 type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -117,6 +120,11 @@ struct Inner {
     serving: Tasks,
 }
 
+/// Checks the whole file of a snapshot. Blocks the thread.
+pub fn check_snapshot(path: &std::path::Path) -> std::io::Result<()> {
+    snapshot::check(path).map(drop)
+}
+
 impl Raft {
     /// Opens log and state, checks that they are this node's, and runs Raft until `tasks` are
     /// stopped.
@@ -130,7 +138,7 @@ impl Raft {
     }
 
     /// [`Raft::start`] with the clock that gives log entries their time.
-    pub(super) async fn start_by(
+    pub async fn start_by(
         clock: Clock,
         options: RaftOptions,
         tasks: &Tasks,
@@ -163,7 +171,7 @@ impl Raft {
     }
 
     /// Sets how long commands about tasks wait for others to share their log entry.
-    pub(in crate::cluster) fn set_linger(&self, linger: Duration) {
+    pub fn set_linger(&self, linger: Duration) {
         self.inner.proposer.linger.send_replace(linger);
     }
 
@@ -192,17 +200,17 @@ impl Raft {
 
     /// Watches [`RaftStatus::is_leader`] alone: the whole status changes several times with each
     /// entry.
-    pub(in crate::cluster) fn watch_leads(&self) -> watch::Receiver<bool> {
+    pub fn watch_leads(&self) -> watch::Receiver<bool> {
         self.inner.leads.clone()
     }
 
     /// Watches the leader's peer id alone.
-    pub(in crate::cluster) fn watch_leader(&self) -> watch::Receiver<Option<PeerId>> {
+    pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<PeerId>> {
         self.inner.leader.clone()
     }
 
     /// The last index that is applied here. The one in [`Raft::status`] may be behind the events.
-    pub(in crate::cluster) fn applied(&self) -> u64 {
+    pub fn applied(&self) -> u64 {
         self.inner.machine.applied().map_or(0, |id| id.index)
     }
 
@@ -218,7 +226,7 @@ impl Raft {
     }
 
     /// The round trips to the other masters, which heartbeats measure.
-    pub(in crate::cluster) fn round_trips(&self) -> &RoundTrips {
+    pub fn round_trips(&self) -> &RoundTrips {
         &self.inner.round_trips
     }
 
@@ -245,7 +253,7 @@ impl Raft {
     }
 
     /// The masters in the Raft membership, with their replication state on the leader.
-    pub(crate) fn group(&self) -> RaftGroup {
+    pub fn group(&self) -> RaftGroup {
         let max_ack_age = Duration::from_millis(2 * self.inner.timing.election_max_ms);
         status::group(
             self.inner.node,
@@ -294,7 +302,11 @@ impl Raft {
     }
 
     /// Replaces a master's addresses.
-    pub async fn set_addrs(&self, node: NodeId, addrs: Vec<Multiaddr>) -> Result<(), ProposeError> {
+    pub(crate) async fn set_addrs(
+        &self,
+        node: NodeId,
+        addrs: Vec<Multiaddr>,
+    ) -> Result<(), ProposeError> {
         let status = self.status();
         let known = status
             .voters
@@ -378,7 +390,7 @@ impl Raft {
 
     /// Waits until no change of the voters is in progress, or this node is not the leader. During a
     /// change, the new voters still need the former ones.
-    pub(crate) async fn settled(&self) -> Result<(), ProposeError> {
+    pub async fn settled(&self) -> Result<(), ProposeError> {
         let wait = self.inner.raft.wait(Some(CHANGE_TIMEOUT));
         let settled = wait.metrics(
             |m| status::settled(m) || !m.state.is_leader(),
@@ -388,7 +400,7 @@ impl Raft {
     }
 
     /// Builds a snapshot now and purges the log up to it; returns when that is done.
-    pub async fn snapshot_now(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn snapshot_now(&self) -> Result<(), ProposeError> {
         let stopped =
             |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(status::reason(&e));
 
@@ -470,16 +482,16 @@ impl Raft {
 
     /// As [`Raft::shutdown`], so that another Raft can use the files although handles of this one
     /// remain. The log closes by itself, once nothing applies entries any more.
-    pub(in crate::cluster) async fn shutdown_for_restart(&self) {
+    pub async fn shutdown_for_restart(&self) {
         self.shutdown().await;
 
         let snapshots = self.inner.machine.snapshots().clone();
-        let _ = crate::base::spawn_blocking(move || snapshots.close()).await;
+        let _ = ipfs_kit_base::spawn_blocking(move || snapshots.close()).await;
     }
 
     /// Whether this master leads and a majority has answered it within the leader's lease.
     /// Otherwise proposals fail at once.
-    pub(in crate::cluster) fn has_majority(&self) -> bool {
+    pub fn has_majority(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let lease = Duration::from_millis(self.inner.timing.election_max_ms);
@@ -495,7 +507,7 @@ impl Raft {
 
     /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack
     /// of a majority.
-    pub(super) async fn next_turn(&self, interval: Duration) {
+    pub async fn next_turn(&self, interval: Duration) {
         tokio::time::sleep(interval).await;
         while !self.has_majority() {
             tokio::time::sleep(interval).await;
@@ -503,10 +515,7 @@ impl Raft {
     }
 
     /// Proposes idempotent commands, if there are any.
-    pub(super) async fn propose_all(
-        &self,
-        commands: Vec<Command>,
-    ) -> Result<Vec<Reply>, ProposeError> {
+    pub async fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, ProposeError> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }

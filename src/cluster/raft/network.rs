@@ -32,13 +32,12 @@ use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::watch;
 
-use crate::{
-    base::{
-        NodeId, backoff,
-        frame::{self, FrameError},
-    },
-    cluster::{local::round_trips::RoundTrips, model::MasterInfo},
+use ipfs_kit_base::{
+    NodeId, backoff,
+    frame::{self, FrameError},
 };
+
+use crate::{local::round_trips::RoundTrips, model::MasterInfo};
 
 use super::{
     background::Background,
@@ -169,7 +168,7 @@ impl Conn {
 }
 
 /// An error after which openraft backs off.
-pub(crate) fn unreachable(e: impl ToString) -> RPCError<TypeConfig> {
+pub(super) fn unreachable(e: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(e))
 }
 
@@ -205,7 +204,7 @@ pub(crate) struct SnapshotStream {
 
 impl NetworkClient {
     /// The other master's node id.
-    pub fn target(&self) -> u64 {
+    pub(super) fn target(&self) -> u64 {
         self.target.0
     }
 
@@ -235,7 +234,7 @@ impl NetworkClient {
     }
 
     /// Opens a stream for a snapshot.
-    pub async fn dial_snapshot(&self) -> Rpc<SnapshotStream> {
+    pub(crate) async fn dial_snapshot(&self) -> Rpc<SnapshotStream> {
         let (stream, resumable) = self
             .factory
             .link

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::link::Link;
-use crate::base::{NodeId, PeerId, Role, time};
-use crate::cluster::model::{Certificate, ClusterId, MasterInfo};
+use ipfs_kit_base::{NodeId, PeerId, Role, time};
 
-pub use crate::cluster::model::timing::Timing;
+use super::link::Link;
+use crate::model::{Certificate, ClusterId, MasterInfo};
+
+pub use crate::model::timing::Timing;
 
 /// When snapshots are built and how many log entries are kept behind them. There are limits in
 /// bytes too: a snapshot after 64 MiB of entries; 128 MiB of the log are kept, or 512 MiB while a
@@ -35,7 +36,7 @@ pub struct RaftOptions {
     /// This node's id.
     pub node: NodeId,
     /// The repo with the log and the state.
-    pub repo: crate::store::Repo,
+    pub repo: ipfs_kit_store::Repo,
     /// The transport to the other masters.
     pub link: Arc<dyn Link>,
     /// The timers.

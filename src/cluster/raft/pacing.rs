@@ -13,8 +13,9 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
+use ipfs_kit_base::time;
+
 use super::types::TypeConfig;
-use crate::base::time;
 
 /// The longest gap between two entries of a burst, and so the longest delay of a commit index.
 const MAX_COMMIT_DELAY: Duration = Duration::from_millis(4);
@@ -75,7 +76,7 @@ mod tests {
     use openraft::testing::blank_ent;
 
     use super::*;
-    use crate::cluster::raft::types::VoteOf;
+    use crate::raft::types::VoteOf;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_commit_index_waits_and_only_after_a_row_of_entries() {

@@ -15,16 +15,17 @@ use tokio::{
     time::timeout,
 };
 
+use ipfs_kit_base::{Kind, NodeId, Tasks, cbor, time::now};
+
 use super::{
     error::ProposeError,
     state_machine::StateMachine,
     status,
     types::{LoggedEntry, TypeConfig},
 };
-use crate::base::{Kind, NodeId, Tasks, cbor, time::now};
-use crate::cluster::local::clock::Clock;
-use crate::cluster::state::{
-    Command, Entry, REWIND_LEVEL, Reply, Request,
+use crate::local::clock::Clock;
+use crate::state::{
+    Command, Entry, OLDEST_LEVEL, Reply, Request,
     command::{MAX_ENTRY_BYTES, MAX_ENTRY_REQUESTS},
 };
 
@@ -36,10 +37,10 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    pub fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         // An unreadable state stops this node elsewhere.
         let applied_ms = self.state.meta().map_or(0, |meta| meta.time_ms);
-        let may_rewind = || self.state.level().is_ok_and(|level| level >= REWIND_LEVEL);
+        let may_rewind = || self.state.level().is_ok_and(|level| level >= OLDEST_LEVEL);
         self.clock.log_ms(applied_ms, may_rewind)
     }
 }
@@ -123,7 +124,7 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts the task that proposes.
-    pub fn start(node: NodeId, raft: OpenRaft, time: LogClock, tasks: &Tasks) -> Self {
+    pub(super) fn start(node: NodeId, raft: OpenRaft, time: LogClock, tasks: &Tasks) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUE_CAPACITY);
         let linger = watch::Sender::new(Duration::ZERO);
         let state = time.state.clone();
@@ -139,7 +140,7 @@ impl Proposer {
     }
 
     /// See [`Raft::propose`](super::Raft::propose).
-    pub async fn propose(&self, requests: Vec<Request>) -> ProposeResult {
+    pub(super) async fn propose(&self, requests: Vec<Request>) -> ProposeResult {
         if requests.is_empty() {
             return Ok(Vec::new());
         }

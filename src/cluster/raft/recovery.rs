@@ -13,6 +13,9 @@ use std::{
 use openraft::{LogId, Membership, RaftLogReader, StoredMembership, storage::RaftLogStorage};
 use tokio::sync::broadcast;
 
+use ipfs_kit_base::{NodeId, random};
+use ipfs_kit_store::{Durability, Repo};
+
 use super::{
     identity,
     log::LogStore,
@@ -20,21 +23,20 @@ use super::{
     state_machine::{Applied, StateMachine},
     types::{CommittedLeaderId, MasterNode, VoteOf},
 };
-use crate::base::{NodeId, random};
-use crate::cluster::model::{ClusterError, MasterInfo, MemberInfo, storage};
-use crate::cluster::state::{KvTables, Overlay, begin_epoch};
-use crate::store::{Durability, Repo};
+use crate::model::{ClusterError, ClusterId, MasterInfo, MemberInfo, storage};
+use crate::state::{KvTables, Overlay, begin_epoch};
 
-pub(crate) use crate::cluster::state::NewEpoch;
+pub use crate::state::NewEpoch;
 
 /// Replaces the log in `repo` by one whose only master is `me`. A master keeps its number `node`;
 /// `None` gives a new one to a repo that has only a snapshot. Can be repeated after an
-/// interruption.
-pub(crate) async fn renew(
+/// interruption. Also returns the other masters of the old log.
+pub async fn renew(
     repo: &Repo,
     me: MemberInfo,
     node: Option<NodeId>,
-) -> Result<NewEpoch, ClusterError> {
+    new_id: Option<ClusterId>,
+) -> Result<(NewEpoch, Vec<MasterInfo>), ClusterError> {
     let RaftFiles {
         folder,
         storage_id,
@@ -57,6 +59,10 @@ pub(crate) async fn renew(
     let applied =
         apply_remaining(&mut log, &KvTables(kv.clone()), machine.applied_record()).await?;
 
+    let old_masters = applied.membership.nodes();
+    let mut others = Vec::from_iter(old_masters.filter_map(|(_, master)| master.info()));
+    others.retain(|master| master.peer != me.peer);
+
     let last = applied
         .last
         .max(log.last())
@@ -67,7 +73,8 @@ pub(crate) async fn renew(
         peer: me.peer,
         addrs: me.addrs.clone(),
     };
-    let renewed = begin_epoch(&mut view, last.index + 1, &me, random::u64()).map_err(storage)?;
+    let renewed =
+        begin_epoch(&mut view, last.index + 1, &me, random::u64(), new_id).map_err(storage)?;
     if node.is_some_and(|node| node != renewed.node) {
         let reason = "it is no longer a master of this cluster".into();
         return Err(ClusterError::Identity {
@@ -106,7 +113,7 @@ pub(crate) async fn renew(
 
     // The old log is purged only after a snapshot covers it.
     let snapshots = machine.snapshots().clone();
-    let built = crate::base::spawn_blocking(move || snapshots.build().map(drop)).await;
+    let built = ipfs_kit_base::spawn_blocking(move || snapshots.build().map(drop)).await;
     built
         .map_err(|_| ClusterError::Stopped)?
         .map_err(io_error)?;
@@ -117,7 +124,7 @@ pub(crate) async fn renew(
     .await
     .map_err(io_error)?;
     log.purge(begin).await.map_err(io_error)?;
-    Ok(renewed)
+    Ok((renewed, others))
 }
 
 /// Applies all entries after `applied`, whether or not they are known to be committed.

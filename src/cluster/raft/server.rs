@@ -14,6 +14,8 @@ use tokio::{
     time::timeout,
 };
 
+use ipfs_kit_base::{NodeId, PeerId, Tasks, frame};
+
 use super::{
     link::{BoxDuplex, InboundStream, Link, StreamKind},
     options::{Authorise, SnapshotPolicy},
@@ -23,9 +25,8 @@ use super::{
     types::{TypeConfig, VoteOf, decode_entry},
     wire::{AppendRequest, Hello, MAX_FRAME_BYTES, MAX_HELLO_BYTES, RaftRequest, RaftResponse},
 };
-use crate::base::{NodeId, PeerId, Tasks, frame};
-use crate::cluster::local::peer_limits::{PeerLimits, Permit};
-use crate::cluster::state::{KvTables, StateReader};
+use crate::local::peer_limits::{PeerLimits, Permit};
+use crate::state::{KvTables, StateReader};
 
 type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -59,7 +60,7 @@ enum Protocol {
 
 impl RaftServer {
     /// Serves all protocols, builds snapshots and purges the log until the tasks are stopped.
-    pub fn start(self, link: &dyn Link) {
+    pub(super) fn start(self, link: &dyn Link) {
         self.machine.snapshots().start();
         self.tasks.spawn(
             "raft log",
@@ -246,7 +247,7 @@ impl RaftServer {
     }
 }
 
-pub(crate) fn text(e: impl ToString) -> String {
+pub(super) fn text(e: impl ToString) -> String {
     e.to_string()
 }
 

@@ -13,9 +13,9 @@ use super::{
 };
 
 /// The most bytes of a snapshot in one chunk.
-pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
+pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 /// Largest message of version 1.1 except chunks, in bytes.
-pub(crate) const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+pub(super) const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// The second frame of a snapshot's stream in version 1.0; chunks follow.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub(crate) struct SnapshotChunk {
 }
 
 impl SnapshotChunk {
-    pub fn new(data: Vec<u8>) -> Self {
+    pub(super) fn new(data: Vec<u8>) -> Self {
         SnapshotChunk {
             crc: crc32fast::hash(&data),
             data,
@@ -68,7 +68,7 @@ pub(crate) struct SnapshotOffer {
 
 impl SnapshotOffer {
     /// The name of the partial file, the same for every sender.
-    pub fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         let all = [
             &stored::encode(&self.last)[..],
             &self.bytes.to_be_bytes(),

@@ -6,6 +6,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use openraft::{Config, RaftState, SnapshotPolicy as RaftSnapshotPolicy};
 use tokio::sync::{broadcast, watch};
 
+use ipfs_kit_base::{HasKind, Kind, NodeId, Tasks};
+use ipfs_kit_store::{Kv, Recovered, Repo, Wal};
+
 use super::{
     Inner, OpenRaft, Raft,
     background::Background,
@@ -23,11 +26,9 @@ use super::{
     timer_clock::TimerClock,
     types::TypeConfig,
 };
-use crate::base::{HasKind, Kind, NodeId, Tasks};
-use crate::cluster::local::{clock::Clock, member_file, round_trips::RoundTrips};
-use crate::cluster::model::{ClusterError, ClusterId, storage};
-use crate::cluster::state::{FEATURE_LEVEL, StateError};
-use crate::store::{Kv, Recovered, Repo, Wal};
+use crate::local::{clock::Clock, member_file, round_trips::RoundTrips};
+use crate::model::{ClusterError, ClusterId, storage};
+use crate::state::{FEATURE_LEVEL, StateError};
 
 /// Events kept for slow listeners.
 const EVENT_CAPACITY: usize = 4_096;
@@ -101,7 +102,7 @@ pub(crate) struct RaftFiles {
 }
 
 impl RaftFiles {
-    pub fn open(repo: &Repo) -> Result<Self, ClusterError> {
+    pub(super) fn open(repo: &Repo) -> Result<Self, ClusterError> {
         Ok(RaftFiles {
             folder: repo.dir().join("raft"),
             marker: repo.dir().join("cluster/log"),
@@ -114,7 +115,7 @@ impl RaftFiles {
 
 /// Deletes the log and the state of a membership that has ended, if there is one. Its member number
 /// is never used again, so its votes and entries no longer count.
-pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
+pub async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
     if !member_file::is_log_ended(repo.dir()) {
         return Ok(());
     }
@@ -133,7 +134,7 @@ pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
     }
 
     let removing = repo.clone();
-    let removed = crate::base::spawn_blocking(move || removing.remove_raft(NAME)).await;
+    let removed = ipfs_kit_base::spawn_blocking(move || removing.remove_raft(NAME)).await;
     removed
         .map_err(|_| ClusterError::Stopped)?
         .map_err(storage)?;
@@ -141,7 +142,7 @@ pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
 }
 
 /// See [`Raft::start`].
-pub(crate) async fn start(
+pub(super) async fn start(
     clock: Clock,
     options: RaftOptions,
     tasks: &Tasks,
@@ -394,7 +395,7 @@ async fn write_log_marker(
     }
 
     if let Ok(Err(e)) =
-        crate::base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await
+        ipfs_kit_base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await
     {
         warn!("failed to write the marker file of the Raft log: {e}");
     }

@@ -12,12 +12,11 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
-use crate::{
-    base::{cbor, spawn_blocking},
-    cluster::state::{
-        self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskCache, apply, tables,
-    },
-    store::{Batch, Durability, Kv},
+use ipfs_kit_base::{cbor, spawn_blocking};
+use ipfs_kit_store::{Batch, Durability, Kv};
+
+use crate::state::{
+    self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskCache, apply, tables,
 };
 
 use super::{
@@ -55,7 +54,7 @@ pub(crate) struct Applied {
 
 impl Applied {
     /// Applies an entry to `view`.
-    pub fn apply_entry(
+    pub(crate) fn apply_entry(
         &mut self,
         view: &mut Overlay<'_>,
         entry: EntryOf,
@@ -78,7 +77,7 @@ impl Applied {
     }
 
     /// The changes of `view`, with this record.
-    pub fn batch(&self, view: Overlay<'_>) -> Batch {
+    pub(super) fn batch(&self, view: Overlay<'_>) -> Batch {
         let mut batch = Batch::new();
         tables::fill(&mut batch, view.into_changes());
         batch.put(RAFT_TABLE, APPLIED, cbor::to_vec(self));
@@ -113,7 +112,7 @@ pub(crate) struct StateMachine {
 impl StateMachine {
     /// Opens the state in `kv` and its snapshots in `folder`. A snapshot that is newer than the
     /// state is installed: a crash has interrupted its installation.
-    pub fn open(
+    pub(super) fn open(
         kv: Arc<dyn Kv>,
         folder: &Path,
         events: broadcast::Sender<(u64, Event)>,
@@ -136,14 +135,14 @@ impl StateMachine {
     }
 
     /// Typed reads of the state.
-    pub fn reader(&self) -> StateReader<KvTables> {
+    pub(super) fn reader(&self) -> StateReader<KvTables> {
         StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone())
             .with_member_cache(self.members.clone())
     }
 
     /// Errors when the snapshot is damaged but needed, because the log (after `purged`, up to
     /// `last`) misses entries.
-    pub fn check_recoverable(
+    pub(crate) fn check_recoverable(
         &self,
         last: Option<LogIdOf>,
         purged: Option<LogIdOf>,
@@ -153,7 +152,7 @@ impl StateMachine {
     }
 
     /// The last applied entry and membership.
-    pub fn applied_record(&self) -> Applied {
+    pub(crate) fn applied_record(&self) -> Applied {
         self.applied.lock().clone()
     }
 
@@ -162,22 +161,22 @@ impl StateMachine {
     }
 
     /// The last entry applied.
-    pub fn applied(&self) -> Option<LogIdOf> {
+    pub(super) fn applied(&self) -> Option<LogIdOf> {
         self.applied.lock().last
     }
 
     /// The last entry in the current snapshot.
-    pub fn snapshot(&self) -> io::Result<Option<LogIdOf>> {
+    pub(super) fn snapshot(&self) -> io::Result<Option<LogIdOf>> {
         Ok(self.snapshots.covered())
     }
 
     /// The snapshots of this state.
-    pub fn snapshots(&self) -> &Arc<SnapshotStore> {
+    pub(super) fn snapshots(&self) -> &Arc<SnapshotStore> {
         &self.snapshots
     }
 
     /// The sizes of the applied entries.
-    pub fn sizes(&self) -> MutexGuard<'_, LogSizes> {
+    pub(super) fn sizes(&self) -> MutexGuard<'_, LogSizes> {
         self.sizes.lock()
     }
 
@@ -206,7 +205,7 @@ impl StateMachine {
     }
 
     /// Makes everything applied so far durable.
-    pub async fn sync(&self) -> io::Result<()> {
+    pub(super) async fn sync(&self) -> io::Result<()> {
         let kv = self.kv.clone();
         blocking(move || kv.sync().map_err(io::Error::other)).await
     }

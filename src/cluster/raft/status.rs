@@ -5,10 +5,9 @@ use std::{sync::Arc, time::Duration};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver, errors::Fatal};
 use tokio::sync::watch;
 
-use crate::{
-    base::{NodeId, PeerId, Tasks},
-    cluster::model::MasterInfo,
-};
+use ipfs_kit_base::{NodeId, PeerId, Tasks};
+
+use crate::model::MasterInfo;
 
 use super::{
     OpenRaft,
@@ -19,7 +18,7 @@ use super::{
 
 /// The reason why openraft has stopped, without the location and error type that openraft puts
 /// before it.
-pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
+pub(super) fn reason(fatal: &Fatal<TypeConfig>) -> String {
     let text = fatal.to_string();
     let error_type = format!("{}: ", std::any::type_name::<std::io::Error>());
     text.rsplit_once(&error_type)
@@ -28,7 +27,7 @@ pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
 }
 
 /// The status from openraft's metrics.
-pub(crate) fn of(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> RaftStatus {
+pub(super) fn of(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> RaftStatus {
     let mut status = RaftStatus {
         node,
         ..RaftStatus::default()
@@ -148,7 +147,7 @@ pub(super) fn watch(node: NodeId, raft: &OpenRaft, tasks: &Tasks) -> Watches {
 #[derive(Clone, Debug)]
 pub struct RaftGroup {
     /// The entry that holds the membership.
-    pub entry: Option<LogIdOf>,
+    pub(crate) entry: Option<LogIdOf>,
     /// Whether that entry is committed, before which no other change is possible.
     pub committed: bool,
     /// Whether the configuration is joint: a change of voters is in progress.
@@ -170,7 +169,7 @@ pub struct RaftPeer {
 }
 
 /// Whether no change of the Raft membership is in progress.
-pub(crate) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
+pub(super) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     let effective = &metrics.membership_config;
     let committed = &metrics.committed_membership_config;
     effective.membership().get_joint_config().len() == 1 && effective.log_id() == committed.log_id()
@@ -178,7 +177,7 @@ pub(crate) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
 
 /// The group from the leader's metrics. A master is live if its last acknowledgement is at most
 /// `max_ack_age` old.
-pub(crate) fn group(
+pub(super) fn group(
     node: NodeId,
     metrics: &RaftMetrics<TypeConfig>,
     now: TimerInstant,

@@ -10,7 +10,9 @@ use openraft::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned, de::Error};
 
-use crate::{base::cbor, cluster::state::command::MAX_ENTRY_BYTES};
+use ipfs_kit_base::cbor;
+
+use crate::state::command::MAX_ENTRY_BYTES;
 
 use super::types::{
     CommittedLeaderId, LogIdOf, MasterNode, MembershipOf, RecordError, SnapshotMetaOf,
@@ -18,7 +20,7 @@ use super::types::{
 };
 
 /// An openraft type with a stable encoding.
-pub(crate) trait Stored: Sized {
+pub(super) trait Stored: Sized {
     /// The serde type that is encoded.
     type Own: Serialize + DeserializeOwned;
     fn to_own(&self) -> Self::Own;
@@ -27,12 +29,12 @@ pub(crate) trait Stored: Sized {
 }
 
 /// Encodes a small record as CBOR.
-pub(crate) fn encode<T: Stored>(value: &T) -> Vec<u8> {
+pub(super) fn encode<T: Stored>(value: &T) -> Vec<u8> {
     cbor::to_vec(&value.to_own())
 }
 
 /// Reads a small record: a vote, a log id, a membership.
-pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, RecordError> {
+pub(super) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, RecordError> {
     let own = cbor::from_slice(bytes, MAX_ENTRY_BYTES).map_err(|e| RecordError(e.to_string()))?;
     T::from_own(own).map_err(RecordError)
 }
@@ -92,7 +94,7 @@ pub(crate) struct OwnLeaderId {
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct OwnVote {
+pub(super) struct OwnVote {
     leader_id: OwnLeaderId,
     committed: bool,
 }
@@ -119,7 +121,7 @@ impl Stored for VoteOf {
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct OwnLogId {
+pub(super) struct OwnLogId {
     leader_id: OwnLeaderId,
     index: u64,
 }
@@ -171,7 +173,7 @@ impl Stored for MembershipOf {
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct OwnStoredMembership {
+pub(super) struct OwnStoredMembership {
     /// The entry that set it.
     log_id: Option<OwnLogId>,
     membership: OwnMembership,
@@ -197,7 +199,7 @@ impl Stored for StoredMembershipOf {
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct OwnSnapshotMeta {
+pub(super) struct OwnSnapshotMeta {
     last_log_id: Option<OwnLogId>,
     last_membership: OwnStoredMembership,
     /// Always empty: older versions of openraft had an id here.

@@ -22,10 +22,9 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-use crate::{
-    base::{NodeId, Tasks, time::since_boot},
-    cluster::model::MasterInfo,
-};
+use ipfs_kit_base::{NodeId, Tasks, time::since_boot};
+
+use crate::model::MasterInfo;
 
 use super::{
     link::Link,
@@ -47,13 +46,13 @@ pub(crate) struct LeaderActivity {
 
 impl LeaderActivity {
     /// Records that an append or a heartbeat has arrived.
-    pub fn record_append(&self) {
+    pub(crate) fn record_append(&self) {
         self.last_ms
             .store(since_boot().as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Records that the stream of a master has ended.
-    pub fn record_stream_end(&self) {
+    pub(crate) fn record_stream_end(&self) {
         self.stream_ended.notify_one();
     }
 
@@ -82,7 +81,7 @@ struct SuspectedLeader {
 
 impl Succession {
     /// Starts the task, which stops with `tasks`.
-    pub fn start(self, activity: Arc<LeaderActivity>, tasks: &Tasks) {
+    pub(super) fn start(self, activity: Arc<LeaderActivity>, tasks: &Tasks) {
         let heartbeat = self.heartbeat();
 
         tasks.spawn("raft succession", async move {

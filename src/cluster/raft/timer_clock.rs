@@ -21,8 +21,9 @@ use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use ipfs_kit_base::time::timer_now;
+
 use super::background::Background;
-use crate::base::time::timer_now;
 
 /// The stretch at which the clock keeps real time.
 const REAL_TIME_PERCENT: u32 = 100;
@@ -55,7 +56,7 @@ impl Rate {
 
 impl TimerClock {
     /// A clock that keeps real time.
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let now = timer_now();
         TimerClock(Arc::new(Mutex::new(Rate {
             stretch_percent: REAL_TIME_PERCENT,
@@ -72,18 +73,18 @@ impl TimerClock {
     }
 
     /// Runs `work`, and the tasks that openraft spawns in it, on this clock.
-    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+    pub(super) fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         CLOCK.scope(self.clone(), work)
     }
 
-    pub fn now(&self) -> TimerInstant {
+    pub(super) fn now(&self) -> TimerInstant {
         // Real time is read under the lock, so that a change of the rate cannot come between.
         let rate = self.0.lock();
         rate.reading_at(timer_now())
     }
 
     /// Sets the rate at which `nominal` on this clock lasts `real`, but no faster than real time.
-    pub fn stretch(&self, nominal: Duration, real: Duration) {
+    pub(crate) fn stretch(&self, nominal: Duration, real: Duration) {
         let percent = real.div_duration_f64(nominal) * f64::from(REAL_TIME_PERCENT);
 
         let mut rate = self.0.lock();
@@ -96,7 +97,7 @@ impl TimerClock {
     }
 
     /// The real length of `nominal` at the current rate.
-    pub fn real(&self, nominal: Duration) -> Duration {
+    pub(super) fn real(&self, nominal: Duration) -> Duration {
         nominal.saturating_mul(self.0.lock().stretch_percent) / REAL_TIME_PERCENT
     }
 }

@@ -1,12 +1,14 @@
-//! Leadership transfer. openraft cannot abort one: the leader takes no writes until another is
-//! elected. So it begins only when its target has just answered and has the log.
+//! Leadership transfer. The leader takes no writes until an election has ended, which it may win
+//! itself if the target is late. So a transfer begins only when its target has just answered and
+//! has the log.
 
 use std::time::Duration;
 
 use openraft::RaftMetrics;
 
+use ipfs_kit_base::NodeId;
+
 use super::{ProposeError, Raft, status, types::TypeConfig};
-use crate::base::NodeId;
 
 impl Raft {
     /// Transfers the leadership to another voter; returns when this node has seen it lead. A change
@@ -16,10 +18,7 @@ impl Raft {
     }
 
     /// As [`Raft::transfer_leader`], to the candidate that is ready first.
-    pub(in crate::cluster) async fn transfer_to_any(
-        &self,
-        candidates: &[NodeId],
-    ) -> Result<(), ProposeError> {
+    pub(crate) async fn transfer_to_any(&self, candidates: &[NodeId]) -> Result<(), ProposeError> {
         self.settled().await?;
         let limit = Duration::from_millis(4 * self.inner.timing.election_max_ms);
         let limit = self.inner.timers.real(limit);
@@ -40,6 +39,9 @@ impl Raft {
             .await?;
         match self.status().leader {
             Some(leader) if candidates.contains(&leader) => Ok(()),
+            Some(leader) if leader == self.inner.node => Err(ProposeError::Membership(format!(
+                "node {to} did not take over in time, and this master was elected again; try again"
+            ))),
             _ => Err(self.not_leader()),
         }
     }

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use openraft::{EntryPayload, LogId, Membership, type_config::alias};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use ipfs_kit_base::{Multiaddr, NodeId, PeerId};
+
 use super::stored::{self, Stored};
-use crate::base::{Multiaddr, NodeId, PeerId};
-use crate::cluster::model::MasterInfo;
-use crate::cluster::state::{Reply, command::MAX_ENTRY_BYTES};
+use crate::model::MasterInfo;
+use crate::state::{Reply, command::MAX_ENTRY_BYTES};
 
 openraft::declare_raft_types!(
     /// The types of this crate in openraft's traits.
@@ -30,7 +31,7 @@ pub(crate) type MembershipOf = Membership<u64, MasterNode>;
 pub(crate) type StoredMembershipOf = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMetaOf = alias::SnapshotMetaOf<TypeConfig>;
 
-/// An encoded [`Entry`](crate::cluster::state::Entry): the proposer encodes it, the state machine
+/// An encoded [`Entry`](crate::state::Entry): the proposer encodes it, the state machine
 /// decodes it, log and network copy the bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct LoggedEntry(pub Bytes);
@@ -75,7 +76,7 @@ pub(crate) struct MasterNode {
 }
 
 impl MasterNode {
-    pub fn info(&self) -> Option<MasterInfo> {
+    pub(crate) fn info(&self) -> Option<MasterInfo> {
         self.peer.map(|peer| MasterInfo {
             peer,
             addrs: self.addrs.clone(),
@@ -182,14 +183,14 @@ pub(crate) fn decode_small<T: Stored>(bytes: &[u8]) -> std::io::Result<T> {
 }
 
 /// A node id as openraft's type.
-pub(crate) fn raw(node: NodeId) -> u64 {
+pub(super) fn raw(node: NodeId) -> u64 {
     node.0
 }
 
 /// Fuzzes the codec of log entries: encoding a decoded entry gives the same bytes.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(record: &[u8]) {
-    crate::cluster::model::check_round_trip::<stored::OwnVote>(record);
+    crate::model::check_round_trip::<stored::OwnVote>(record);
     if let Ok(entry) = decode_entry(Bytes::copy_from_slice(record)) {
         let again = encode_entry(&entry);
         let same = decode_entry(again.clone()).expect("what was written is read");

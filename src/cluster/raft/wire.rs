@@ -6,7 +6,9 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{base::NodeId, cluster::model::Certificate};
+use ipfs_kit_base::NodeId;
+
+use crate::model::Certificate;
 
 use super::{
     stored,
@@ -14,7 +16,7 @@ use super::{
 };
 
 /// Largest frame read, in bytes: a page of entries and one entry more.
-pub(crate) const MAX_FRAME_BYTES: usize = 4 * 1024 * 1024;
+pub(super) const MAX_FRAME_BYTES: usize = 4 * 1024 * 1024;
 /// Largest first frame read, in bytes.
 pub(crate) const MAX_HELLO_BYTES: usize = 16 * 1024;
 /// The most appends on one stream without a response.
@@ -22,7 +24,7 @@ pub(crate) const PIPELINE: usize = 32;
 
 /// The first frame of every stream, which authenticates the master that opened it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hello {
+pub(super) struct Hello {
     /// The sender's node id.
     pub from: NodeId,
     /// The receiver's node id. A peer that has joined again has a new one and must refuse streams
@@ -72,13 +74,15 @@ pub(crate) struct Candidacy {
 }
 
 impl Candidacy {
-    /// The request for a master whose vote is `current`. A transfer ends the lease of whichever
-    /// leader that master follows, which is safe because no read relies on a lease.
-    pub fn into_request(self, current: VoteOf) -> VoteRequest<TypeConfig> {
+    /// The request for a master whose vote is `current`. The target of a transfer campaigns for the
+    /// term after its leader's, so any other term shows that another leader has ordered it.
+    pub(super) fn into_request(self, current: VoteOf) -> VoteRequest<TypeConfig> {
+        let is_ordered_by_current = self.leadership_transfer
+            && self.vote.leader_id.term.checked_sub(1) == Some(current.leader_id.term);
         VoteRequest {
             vote: self.vote,
             last_log_id: self.last_log_id,
-            leadership_transfer_from: self.leadership_transfer.then_some(current),
+            leadership_transfer_from: is_ordered_by_current.then_some(current),
         }
     }
 }
@@ -106,4 +110,25 @@ pub(crate) enum RaftResponse {
     Installed(#[serde(with = "stored")] VoteOf),
     /// The request is refused for this reason, and the stream ends.
     Refused(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delayed_transfer_of_an_earlier_leader_does_not_end_the_lease_of_the_current_one() {
+        let current = VoteOf::new_committed(5, 1);
+        let authority_for = |term| {
+            let candidacy = Candidacy {
+                vote: VoteOf::new(term, 2),
+                last_log_id: None,
+                leadership_transfer: true,
+            };
+            candidacy.into_request(current).leadership_transfer_from
+        };
+
+        assert_eq!(authority_for(6), Some(current));
+        assert_eq!(authority_for(5), None);
+    }
 }

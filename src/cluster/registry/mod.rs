@@ -1,6 +1,6 @@
 //! The leader's answers to calls about the table of datasets and models.
 
-use std::time::Duration;
+use ipfs_kit_base::{Kind, Role};
 
 use super::{
     link::{
@@ -9,14 +9,11 @@ use super::{
     },
     model::{Certificate, ClusterError, refused, storage},
     raft::Raft,
-    state::{Command, HOLDS_LEVEL, group::Pool, registry::Position},
+    state::{Command, group::Pool, registry::Position},
 };
-use crate::base::{Kind, Role};
 
 /// The maximum number of rows in one response.
 const PAGE_SIZE: usize = 200;
-/// How long a read on a lone master waits for the feature level that has the table.
-const LEVEL_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Handles a request on the leader. The caller must have passed a read barrier.
 pub async fn answer(
@@ -26,7 +23,7 @@ pub async fn answer(
     request: RegistryRequest,
 ) -> Response {
     match request {
-        RegistryRequest::Read(after) => read(link, raft, after).await.map(RpcResponse::Registry),
+        RegistryRequest::Read(after) => read(raft, after).map(RpcResponse::Registry),
         RegistryRequest::Append(_) if from.role == Role::Leecher => Err(refused(
             Kind::Denied,
             "a leecher only reads datasets and models",
@@ -40,19 +37,8 @@ pub async fn answer(
     }
 }
 
-async fn read(link: &Link, raft: &Raft, after: Position) -> Result<RegistryPage, ClusterError> {
+fn read(raft: &Raft, after: Position) -> Result<RegistryPage, ClusterError> {
     let state = raft.state();
-
-    // A lone master, such as a founder, raises the feature level moments after its start.
-    if link.masters().len() == 1 {
-        let mut status = raft.watch();
-        let raised = status.wait_for(|_| state.level().is_ok_and(|level| level >= HOLDS_LEVEL));
-        let _ = tokio::time::timeout(LEVEL_TIMEOUT, raised).await;
-    }
-    if state.level().map_err(storage)? < HOLDS_LEVEL {
-        return Ok(RegistryPage::Upgrading);
-    }
-
     Ok(
         match state.registry_rows(after, PAGE_SIZE).map_err(storage)? {
             Some(rows) => RegistryPage::Rows {

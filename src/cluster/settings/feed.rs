@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::cluster::{link::Link, local::member_values::MemberValues};
+use crate::{link::Link, local::member_values::MemberValues};
 
 /// Delivers the cluster-wide values of node settings to this member.
 pub struct ValueFeed {

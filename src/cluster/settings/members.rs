@@ -6,17 +6,21 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use super::{KEY, feed::ValueFeed, own_keys, read};
-use crate::base::{
+use ipfs_kit_base::{
     CollectMap, HasKind, Role,
     retry::{self, Retry},
 };
-use crate::cluster::link::{RpcRequest, RpcResponse};
-use crate::cluster::model::ClusterError;
-use crate::cluster::raft::State;
-use crate::cluster::state::{Event, StateError};
 
-pub use crate::cluster::local::member_values::MemberValues;
+use super::{KEY, feed::ValueFeed, own_keys, read};
+use crate::link::RpcResponse;
+use crate::model::ClusterError;
+use crate::raft::State;
+use crate::{
+    link::ask,
+    state::{Event, StateError},
+};
+
+pub use crate::local::member_values::MemberValues;
 
 /// How long the leader's answer may wait for a change, in milliseconds.
 const WAIT_MS: u32 = 20_000;
@@ -24,8 +28,6 @@ const WAIT_MS: u32 = 20_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a leecher asks; there may be thousands.
 const LEECHER_POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause after a response without a change, which comes at once while the leader changes.
-const POLL_COOLDOWN: Duration = Duration::from_millis(100);
 
 /// Follows the log on a master.
 pub async fn follow_log(feed: Arc<ValueFeed>) {
@@ -62,7 +64,6 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
 
 /// Answers a member that knows the revision `known`, as soon as the revision differs. After
 /// `wait_ms` the values are sent anyway, because a restored cluster reuses revision numbers.
-#[doc(hidden)]
 pub async fn answer(
     feed: &ValueFeed,
     known: Option<u64>,
@@ -98,11 +99,10 @@ pub async fn follow(feed: Arc<ValueFeed>) {
 
     loop {
         let wait_ms = if is_leecher { 0 } else { WAIT_MS };
-        let request = RpcRequest::MemberValues { known, wait_ms };
         let response = feed
             .link
-            .call_leader(
-                request,
+            .ask_leader(
+                ask::Values(known, wait_ms),
                 Duration::from_millis(wait_ms.into()) + CALL_TIMEOUT,
             )
             .await;
@@ -111,12 +111,12 @@ pub async fn follow(feed: Arc<ValueFeed>) {
         }
 
         let pause = match response {
-            Ok(RpcResponse::MemberValues(values)) => {
+            Ok(values) => {
                 known = Some(values.revision);
-                adopt(&feed, *values);
+                adopt(&feed, values);
                 Duration::ZERO
             }
-            Ok(_) => POLL_COOLDOWN,
+
             Err(e) => {
                 debug!("failed to get the cluster's settings from the leader: {e}");
                 retry.next_delay()
@@ -159,7 +159,7 @@ fn adopt(feed: &ValueFeed, values: MemberValues) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::local::member_file;
+    use crate::local::member_file;
 
     #[test]
     fn values_are_kept_in_the_repo() {

@@ -2,11 +2,16 @@
 //! has their changes and votes, [`members`] distributes the cluster-wide values for node settings
 //! to all members.
 
-pub(super) mod feed;
+pub mod feed;
 pub mod members;
-pub(super) mod privacy;
+pub mod privacy;
 
 use std::{collections::BTreeSet, time::Duration};
+
+use ipfs_kit_base::{
+    Kind, NodeId, Role,
+    units::{read_duration, read_size},
+};
 
 use self::privacy::Policy;
 use super::{
@@ -21,10 +26,6 @@ use super::{
         settings::{Author, Change, Document, History, Proposal, Settings, Values},
     },
 };
-use crate::base::{
-    Kind, NodeId, Role,
-    units::{read_duration, read_size},
-};
 
 pub use super::{
     model::setting::{Allowed, ClusterKey},
@@ -32,7 +33,7 @@ pub use super::{
 };
 
 /// The key of the events that changes of settings cause.
-pub(crate) const KEY: &str = Settings::NAME;
+pub const KEY: &str = Settings::NAME;
 /// The most changes that the history keeps.
 const MAX_HISTORY: u64 = 10_000;
 
@@ -43,9 +44,7 @@ const REPAIR_DELAY: &str = "pins.repair_delay";
 const COPY_RATE: &str = "pins.copy_rate";
 const PER_AUTHOR: &str = "tasks.per_author";
 const COPY_RESULTS: &str = "tasks.copy_results";
-#[doc(hidden)]
 pub const JOB_RETENTION: &str = "jobs.retention";
-#[doc(hidden)]
 pub const DEFAULT_JOB_RETENTION: Duration = Duration::from_secs(30 * DAY_SECONDS);
 const JOB_QUOTA: &str = "jobs.quota";
 const FORGET_AFTER: &str = "members.forget_after";
@@ -104,7 +103,8 @@ pub const KEYS: [ClusterKey; 7] = [
         default: 0,
         allowed: Allowed::Range(0, 1),
         guarded: false,
-        about: "1 = task results are replicated like pins, and outlive their worker",
+        about: "1 = the outputs of a job's tasks are copied too, as the results of other tasks \
+         always are",
     },
 ];
 
@@ -138,7 +138,8 @@ const LATER_KEYS: &[ClusterKey] = &[
         default: 0,
         allowed: Allowed::Read(privacy::read_flag),
         guarded: true,
-        about: "1 = only members get content and CIDs, and gateways need a token or a signed link",
+        about: "1 = only members get content and CIDs, and gateways need a token or a signed link; \
+         on by default in new clusters",
     },
     ClusterKey {
         name: privacy::PRIVATE_TOPICS,
@@ -150,13 +151,11 @@ const LATER_KEYS: &[ClusterKey] = &[
 ];
 
 /// All settings of the cluster, without those of its members.
-#[doc(hidden)]
 pub fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
     KEYS.iter().chain(LATER_KEYS)
 }
 
 /// The unit of a setting of the cluster's own, unless its value is a plain number.
-#[doc(hidden)]
 pub fn own_unit(name: &str) -> Option<&'static str> {
     match name {
         REPAIR_DELAY | JOB_RETENTION | FORGET_AFTER => Some("seconds"),
@@ -200,7 +199,7 @@ fn bytes(name: &str, text: &str) -> Result<u64, String> {
 }
 
 /// Finds a setting of the cluster, or one of its members'.
-pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKey, ClusterError> {
+pub fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKey, ClusterError> {
     let mut keys = own_keys().chain(data.member_keys());
     if let Some(key) = keys.find(|key| key.name == name) {
         return Ok(key);
@@ -225,7 +224,7 @@ pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKe
 }
 
 /// Parses a setting's value; `None` for `default`.
-pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, ClusterError> {
+pub fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, ClusterError> {
     if text == "default" {
         return Ok(None);
     }
@@ -251,7 +250,7 @@ pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, Cluste
 
 /// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but
 /// read as seconds.
-pub(super) fn format_value(key: &ClusterKey, value: Option<u64>) -> String {
+pub fn format_value(key: &ClusterKey, value: Option<u64>) -> String {
     let Some(value) = value else {
         return "default".into();
     };
@@ -277,7 +276,7 @@ fn value(document: &Document, name: &str) -> u64 {
 }
 
 /// Checks the constraints between settings.
-pub(crate) fn check(document: &Document) -> Result<(), ClusterError> {
+pub fn check(document: &Document) -> Result<(), ClusterError> {
     let Copies { min, target, max } = document.copies();
     if min > target || target > max {
         let why = format!(
@@ -295,40 +294,40 @@ fn read(state: &State) -> Result<Document, StateError> {
 
 /// How many copies there are of each pin, and after how many milliseconds those of a lost member
 /// are made elsewhere.
-pub(super) fn placement(state: &State) -> Result<(Copies, u64), StateError> {
+pub fn placement(state: &State) -> Result<(Copies, u64), StateError> {
     let document = read(state)?;
     Ok((document.copies(), value(&document, REPAIR_DELAY) * 1_000))
 }
 
 /// How many unfinished tasks one author may have.
-pub(super) fn tasks_per_author(state: &State) -> Result<u64, StateError> {
+pub fn tasks_per_author(state: &State) -> Result<u64, StateError> {
     Ok(value(&read(state)?, PER_AUTHOR))
 }
 
-/// Whether the results of tasks are copied like pins.
-pub(super) fn copy_results(state: &State) -> Result<bool, StateError> {
+/// Whether the outputs of a job's tasks are copied, like the results of other tasks.
+pub fn copy_results(state: &State) -> Result<bool, StateError> {
     Ok(value(&read(state)?, COPY_RESULTS) > 0)
 }
 
 /// How many bytes a second a member may fetch for its copies.
-pub(super) fn copy_rate(state: &State) -> Result<u64, StateError> {
+pub fn copy_rate(state: &State) -> Result<u64, StateError> {
     Ok(value(&read(state)?, COPY_RATE))
 }
 
 /// How long an ended job is kept, if there is a limit.
-pub(super) fn job_retention_ms(state: &State) -> Result<Option<u64>, StateError> {
+pub fn job_retention_ms(state: &State) -> Result<Option<u64>, StateError> {
     let seconds = value(&read(state)?, JOB_RETENTION);
     Ok((seconds > 0).then_some(seconds * 1_000))
 }
 
 /// How long a lost worker stays a member, if there is a limit.
-pub(super) fn forget_after_ms(state: &State) -> Result<Option<u64>, StateError> {
+pub fn forget_after_ms(state: &State) -> Result<Option<u64>, StateError> {
     let seconds = value(&read(state)?, FORGET_AFTER);
     Ok((seconds > 0).then_some(seconds * 1_000))
 }
 
 /// How many bytes jobs keep for a submitter that may not pin, if there is a limit.
-pub(super) fn job_quota(state: &State) -> Result<Option<u64>, StateError> {
+pub fn job_quota(state: &State) -> Result<Option<u64>, StateError> {
     let bytes = value(&read(state)?, JOB_QUOTA);
     Ok((bytes > 0).then_some(bytes))
 }
@@ -349,7 +348,7 @@ pub struct ClusterSetting {
 }
 
 impl ClusterSetting {
-    pub(crate) fn of(key: &'static ClusterKey, document: &Document) -> Self {
+    pub fn of(key: &'static ClusterKey, document: &Document) -> Self {
         let revision = document.values.get(key.name).map(|(_, revision)| *revision);
         let ClusterKey {
             name,
@@ -382,7 +381,6 @@ pub struct ClusterSettings {
 }
 
 /// Changes settings without a vote. With several masters, a change of a guarded setting is refused.
-#[doc(hidden)]
 pub fn set(
     data: &dyn DataPlane,
     document: &mut Document,
@@ -409,14 +407,14 @@ pub fn set(
     Ok(())
 }
 
-pub(crate) fn unknown_proposal(id: u64) -> ClusterError {
+pub fn unknown_proposal(id: u64) -> ClusterError {
     let why =
         format!("there is no open proposal {id}; run `ipfs-kit cluster config show` to list them");
     refused(Kind::NotFound, why)
 }
 
 /// The settings with their history, from the leader.
-pub(super) async fn fetch(link: &Link) -> Result<Document, ClusterError> {
+pub async fn fetch(link: &Link) -> Result<Document, ClusterError> {
     let mut document = link
         .row::<Settings>("", REQUEST_TIMEOUT)
         .await?
@@ -430,7 +428,7 @@ pub(super) async fn fetch(link: &Link) -> Result<Document, ClusterError> {
 }
 
 /// Changes the settings and their history in one step; `edit` gets the masters too.
-pub(super) async fn change<T>(
+pub async fn change<T>(
     link: &Link,
     edit: impl Fn(&mut Document, &BTreeSet<NodeId>, Author) -> Result<T, ClusterError>,
 ) -> Result<T, ClusterError> {
@@ -455,7 +453,7 @@ pub(super) async fn change<T>(
             time_ms: link.clock.now_ms(),
         };
         let output = edit(document, &masters, author)?;
-        privacy::review(link, master.raft.state(), before, document)?;
+        privacy::review(link, before, document)?;
 
         for change in document.changes.drain(..) {
             writes.push(History::write(

@@ -5,15 +5,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Kind, Role};
-use crate::cluster::link::{Link, REQUEST_TIMEOUT};
-use crate::cluster::model::{ClusterError, refused, storage};
-use crate::cluster::raft::State;
-use crate::cluster::state::{
-    PRIVACY_LEVEL, StateError,
+use ipfs_kit_base::{Kind, Role};
+use ipfs_kit_net::Privacy;
+
+use crate::link::{Link, REQUEST_TIMEOUT};
+use crate::model::{ClusterError, refused, storage};
+use crate::raft::State;
+use crate::state::{
+    StateError,
     settings::{Document, Settings},
 };
-use crate::net::Privacy;
 
 pub const PRIVATE: &str = "cluster.private";
 pub const PRIVATE_TOPICS: &str = "cluster.private_topics";
@@ -82,31 +83,29 @@ impl Policy {
 /// Completes a change of settings, or refuses one that members could not enforce.
 pub(super) fn review(
     link: &Link,
-    state: &State,
     before: Policy,
     document: &mut Document,
 ) -> Result<(), ClusterError> {
-    // A return to the default has to open the members too.
+    // New clusters are closed, so a return to the default must not open one.
     for (name, value) in [
         (PRIVATE, before.private),
         (PRIVATE_TOPICS, before.private_topics),
     ] {
-        if value.is_some() {
-            document
-                .values
-                .entry(name.into())
-                .or_insert((0, document.revision));
+        if value == Some(true) && !document.values.contains_key(name) {
+            let why = format!(
+                "`{name}` has no default to return to; to open the cluster to every peer, run \
+                 `ipfs-kit cluster config set {name} false`"
+            );
+            return Err(refused(Kind::Conflict, why));
+        }
+        if value == Some(false) {
+            let unchanged = (0, document.revision);
+            document.values.entry(name.into()).or_insert(unchanged);
         }
     }
 
     if Policy::of(document).applied_to(Privacy::Open) <= before.applied_to(Privacy::Open) {
         return Ok(());
-    }
-
-    if state.level().map_err(storage)? < PRIVACY_LEVEL {
-        let why =
-            format!("this setting needs feature level {PRIVACY_LEVEL}; upgrade all masters first");
-        return Err(refused(Kind::Conflict, why));
     }
 
     let admitted = link.net.filter().admitted();

@@ -3,9 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{NodeId, Role};
+
 use super::rows::Table;
-use crate::base::{NodeId, Role};
-use crate::cluster::model::cert::CERTIFICATE_MS;
+use crate::model::cert::CERTIFICATE_MS;
 
 /// A join token as its masters know it, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +34,27 @@ impl Table for Tokens {
 
     fn expires_ms(token: &TokenRecord) -> Option<u64> {
         Some(token.expires_ms)
+    }
+}
+
+/// The join tokens that existed when an operator removed a member, and that no longer admit it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SpentTokens {
+    /// When the newest of them was created, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// When the last of them expires, in milliseconds since 1970.
+    pub expires_ms: u64,
+}
+
+/// The members that an operator has removed, by peer id.
+pub(crate) struct Dismissals;
+
+impl Table for Dismissals {
+    const NAME: &str = "dismissed";
+    type Row = SpentTokens;
+
+    fn expires_ms(tokens: &SpentTokens) -> Option<u64> {
+        Some(tokens.expires_ms)
     }
 }
 
@@ -79,7 +101,7 @@ impl LeecherContact {
 
 /// The leechers with a certificate, by peer id. The table is for operators and for checking the
 /// authors of links, and admits no peer.
-pub struct LeecherContacts;
+pub(crate) struct LeecherContacts;
 
 impl Table for LeecherContacts {
     const NAME: &str = "leechers";
@@ -112,14 +134,14 @@ impl Cause {
 
 /// A removal that the leader decided without an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Eviction {
+pub(crate) struct Eviction {
     pub node: NodeId,
     pub cause: Cause,
     pub at_ms: u64,
 }
 
 /// The former members that may return, by peer id.
-pub struct Evictions;
+pub(crate) struct Evictions;
 
 impl Table for Evictions {
     const NAME: &str = "evicted";
@@ -132,8 +154,9 @@ impl Table for Evictions {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::cbor;
+
     use super::*;
-    use crate::base::cbor;
 
     #[test]
     fn a_leechers_row_of_an_earlier_release_opens_no_link() {

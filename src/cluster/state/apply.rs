@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use ipfs_kit_base::{Kind, NodeId, PeerId};
+
 use super::{
-    MAX_SETTINGS, REWIND_LEVEL, ROWS_LEVEL,
+    MAX_SETTINGS,
     batches::ChangedBatches,
     command::{
         Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request,
     },
     dedup,
     error::StateError,
-    level::BATCH_LEVEL,
     reader::{self, get},
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
-    stored_errors,
+    upgrade::BATCH_LEVEL,
     view::{Overlay, StateRead},
 };
-use crate::base::{Kind, NodeId, PeerId};
-use crate::cluster::model::clocks::MAX_LOG_AHEAD_MS;
+use crate::model::clocks::MAX_LOG_AHEAD_MS;
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
     context.batches.takes_tasks = old_level >= BATCH_LEVEL && submissions > 1;
 
     let log_ahead_ms = before.time_ms.saturating_sub(entry.time_ms);
-    if old_level >= REWIND_LEVEL && log_ahead_ms > MAX_LOG_AHEAD_MS {
+    if context.can_rewind() && log_ahead_ms > MAX_LOG_AHEAD_MS {
         context.meta.time_ms = entry.time_ms;
         context.rewind_members()?;
     }
@@ -138,10 +138,7 @@ impl EntryContext<'_, '_> {
                 Kind::Conflict,
                 "the cluster has not been founded yet",
             )),
-            command if command.level() > self.level => Ok(Reply::refused(
-                Kind::Conflict,
-                format!("the command needs feature level {}", command.level()),
-            )),
+            command if let Some(refusal) = self.refusal_by_level(command) => Ok(refusal),
             Command::Admit { member, .. } => self.admit(member),
             Command::SetRole { node, role } => self.set_role(*node, *role),
             Command::Drain { node } => self.set_draining(*node, true),
@@ -150,14 +147,6 @@ impl EntryContext<'_, '_> {
             Command::Back { node } => self.set_lost(*node, false),
             Command::Remove { node } => self.remove(*node),
             Command::Write { writes, now_ms } => self.write(writes, *now_ms),
-            Command::SetSetting { key, .. }
-                if self.level >= ROWS_LEVEL && super::legacy::holds_rows(key) =>
-            {
-                Ok(Reply::refused(
-                    Kind::Conflict,
-                    format!("setting `{key}` has moved to a table; try again"),
-                ))
-            }
             Command::SetSetting { key, value, expect } => self.set_setting(key, value, *expect),
             Command::Submit { task, spec } => self.submit(task, spec),
             Command::Assign {
@@ -179,9 +168,7 @@ impl EntryContext<'_, '_> {
             Command::PinBatch { changes } => self.pin_batch(changes),
             Command::Catalog(change) => self.change_catalog(change),
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
-            Command::Return { attempts } => self
-                .end_attempts(attempts, stored_errors::WORKER_STOPPED)
-                .map(|()| self.done()),
+            Command::Return { attempts } => self.return_attempts(attempts),
             Command::Registry(append) => self.append_to_registry(append),
             Command::Supersede { pins } => self.supersede(pins),
             Command::Prune { authors, results } => self.prune(authors, *results),

@@ -2,8 +2,16 @@
 
 use super::rows::Table;
 
-/// Its one row is the moment that the newest complete backup has saved, by the cluster's clock.
+/// Its rows are moments by the cluster's clock.
 pub struct LastBackup;
+
+impl LastBackup {
+    /// The key of the moment that the newest complete backup has saved.
+    pub const SAVED: &str = "";
+    /// The key of the moment since which every pack of that backup's destination was read or
+    /// written.
+    pub const READ: &str = "read";
+}
 
 impl Table for LastBackup {
     const NAME: &str = "last-backup";

@@ -6,15 +6,16 @@
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Kind, NodeId, PeerId};
+
 use super::{
     apply::EntryContext,
     batch_rows::{BatchId, Outputs, Place, Positions, SpecFields, bit, each_position},
     command::{Event, Reply},
     error::StateError,
-    level::BATCH_LEVEL,
+    upgrade::BATCH_LEVEL,
 };
-use crate::base::{Kind, NodeId, PeerId};
-use crate::cluster::model::{ClusterId, Fence, Outcome, TaskId, TaskState};
+use crate::model::{ClusterId, Fence, Outcome, TaskId, TaskState};
 
 /// The body of [`Command::Batch`](super::Command::Batch).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Sans-IO: the rows of a batch: up to 64 tasks of one author that one log entry has accepted.
 //!
-//! From [`BATCH_LEVEL`](super::level::BATCH_LEVEL) on, such tasks share a row for their
+//! From [`BATCH_LEVEL`](super::upgrade::BATCH_LEVEL) on, such tasks share a row for their
 //! specs, a row for their progress, and their index keys. Under its id a task has only its
 //! [`Place`]. The progress covers a first attempt that succeeds; a task to which anything else
 //! happens *leaves* its batch, and gets [rows of its own](super::task_rows).
@@ -10,14 +10,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteArray, ByteBuf};
 
+use ipfs_kit_base::{Cid, NodeId, PeerId, cbor};
+
 use super::{
     error::StateError,
     records::{self, TASK_STATES, TASKS, TaskRow},
     tasks::{digest, state_prefix},
     view::StateRead,
 };
-use crate::base::{Cid, NodeId, PeerId, cbor};
-use crate::cluster::model::{ClusterId, Fence, Outcome, TaskId, TaskRecord, TaskSpec, TaskState};
+use crate::model::{ClusterId, Fence, Outcome, TaskId, TaskRecord, TaskSpec, TaskState};
 
 /// The tasks of a batch, each of which has a bit in [`Positions`].
 pub(super) const MAX_BATCH_TASKS: usize = Positions::BITS as usize;

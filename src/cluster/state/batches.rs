@@ -18,7 +18,7 @@ use super::{
     records::{self, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     view::StateRead,
 };
-use crate::cluster::model::{TaskId, TaskRecord, TaskSpec, TaskState};
+use crate::model::{TaskId, TaskRecord, TaskSpec, TaskState};
 
 /// A batch takes no further task beyond this size of its specs, as reading one task reads them all.
 const MAX_SPECS_BYTES: usize = 16 * 1024;

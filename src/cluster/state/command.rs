@@ -4,16 +4,17 @@
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use ipfs_kit_base::{Cid, Kind, NodeId, PeerId, Role, cbor};
+
 use super::{error::StateError, level::FEATURE_LEVEL, records::PinId};
-use crate::base::{Cid, Kind, NodeId, PeerId, Role, cbor};
-use crate::cluster::model::{ClusterId, Fence, MemberInfo, Outcome, TaskId, TaskSpec, TaskState};
+use crate::model::{ClusterId, Fence, MemberInfo, Outcome, TaskId, TaskSpec, TaskState};
 
 /// Largest encoded [`Entry`], in bytes.
 pub const MAX_ENTRY_BYTES: usize = 256 * 1024;
 /// Most requests in one [`Entry`].
 pub const MAX_ENTRY_REQUESTS: usize = 1_024;
 /// Largest payload of a [`Command::Noop`], in bytes.
-pub const MAX_NOOP_BYTES: usize = 16 * 1024;
+pub(crate) const MAX_NOOP_BYTES: usize = 16 * 1024;
 /// Longest text of an error, a setting's value or a pin's name kept in the state, in bytes.
 pub const MAX_TEXT_BYTES: usize = 4 * 1024;
 /// Most changes in one [`Command::PinBatch`].

@@ -3,7 +3,7 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::base::{Kind, cbor};
+use ipfs_kit_base::{Kind, cbor};
 
 use super::{
     FORGET_BATCH, MAX_REPLIES, REPLY_KEPT_MS,

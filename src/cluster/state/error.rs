@@ -1,6 +1,6 @@
 //! Sans-IO: why the replicated state cannot be read or advanced.
 
-use crate::base::{HasKind, Kind};
+use ipfs_kit_base::{HasKind, Kind};
 
 use super::level::FEATURE_LEVEL;
 

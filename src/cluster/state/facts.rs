@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{CollectMap, PeerId, Role, id_text};
+
 use super::{StateError, StateRead, StateReader, rows::Table};
-use crate::base::{CollectMap, PeerId, Role, id_text};
 
 /// The longest member name, in bytes: the limit of a DNS label.
 pub const MAX_NAME: usize = 63;
@@ -44,13 +45,12 @@ impl Facts {
 
     /// Whether the member has a secret and a name that its operator has chosen. Machines of one
     /// image share a host name.
-    pub fn has_chosen_name(&self) -> bool {
+    pub(crate) fn has_chosen_name(&self) -> bool {
         self.place == Some(Facts::place_of(&self.name))
     }
 
     /// Whether a text is the start of a peer ID, with at least four characters beyond those that all
     /// Ed25519 keys share. Some such texts are valid peer IDs themselves, but of no key.
-    #[doc(hidden)]
     pub fn is_peer_prefix(text: &str) -> bool {
         const SHARED: &str = "12D3KooW";
         const WHOLE_CHARS: usize = 52;
@@ -86,7 +86,7 @@ impl Table for MemberFacts {
 
 impl<R: StateRead> StateReader<R> {
     /// The facts of all members, possibly including former ones.
-    pub(crate) fn facts(&self) -> Result<Arc<BTreeMap<PeerId, Facts>>, StateError> {
+    pub fn facts(&self) -> Result<Arc<BTreeMap<PeerId, Facts>>, StateError> {
         match &self.member_cache {
             Some(cache) => cache.facts.read(
                 || self.read_facts(),

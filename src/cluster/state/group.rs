@@ -9,9 +9,10 @@ use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{Cid, Kind, NodeId};
+
 use super::PinId;
-use crate::base::{Cid, Kind, NodeId};
-use crate::cluster::model::ClusterError;
+use crate::model::ClusterError;
 
 /// The maximum number of pools besides the default one. Even at [`MAX_COPIES`], the holders of all
 /// groups with the same first byte then fit into one setting.
@@ -68,7 +69,6 @@ impl Pool {
     }
 
     /// The pool's target number of copies, unless it follows the settings.
-    #[doc(hidden)]
     pub fn own_target(self) -> Option<u8> {
         let [_, target, _] = self.0;
         (!self.is_default()).then_some(target)
@@ -83,7 +83,7 @@ impl Pool {
     }
 
     /// Checks a pool that came from the network.
-    pub(crate) fn checked(self) -> Result<Pool, ClusterError> {
+    pub fn checked(self) -> Result<Pool, ClusterError> {
         let [min, target, max] = self.0;
         if self.is_default() {
             Ok(self)
@@ -94,7 +94,7 @@ impl Pool {
 
     /// The pool's numbers of copies. The cluster's minimum is guarded by votes, so it applies to
     /// every pin, up to the pin's target.
-    pub(in crate::cluster) fn copies(self, settings: Copies) -> Copies {
+    pub fn copies(self, settings: Copies) -> Copies {
         let [min, target, max] = self.0.map(usize::from);
         if self.is_default() {
             settings
@@ -108,7 +108,7 @@ impl Pool {
     }
 
     /// The id of the pin of `cid` in this pool.
-    pub(in crate::cluster) fn pin_id(self, cid: &Cid) -> PinId {
+    pub fn pin_id(self, cid: &Cid) -> PinId {
         let mut id: [u8; 32] = Sha256::new()
             .chain_update(b"ipfs-kit pin v1")
             .chain_update(cid.to_bytes())
@@ -183,7 +183,7 @@ impl Group {
     }
 
     /// The group of the default pool with this first byte.
-    pub(crate) fn default_with(byte: u8) -> Group {
+    pub fn default_with(byte: u8) -> Group {
         Group {
             byte,
             pool: Pool::default(),
@@ -191,7 +191,7 @@ impl Group {
     }
 
     /// The groups of all pools with this first byte.
-    pub(crate) fn all_with(byte: u8) -> RangeInclusive<Group> {
+    pub fn all_with(byte: u8) -> RangeInclusive<Group> {
         Group::default_with(byte)..=Group {
             byte,
             pool: Pool([u8::MAX; 3]),
@@ -200,7 +200,7 @@ impl Group {
 
     /// The prefix of all ids in the group. In the default pool, the prefix also matches ids of
     /// other pools.
-    pub(crate) fn prefix(self) -> Vec<u8> {
+    pub fn prefix(self) -> Vec<u8> {
         if self.pool.is_default() {
             vec![self.byte]
         } else {
@@ -209,7 +209,7 @@ impl Group {
     }
 
     /// The exclusive lower and the inclusive upper bound of the group's ids.
-    pub(crate) fn bounds(self) -> (PinId, PinId) {
+    pub fn bounds(self) -> (PinId, PinId) {
         let before = if self.pool.is_default() {
             Group::bounds_of_pools(self.byte).1
         } else {
@@ -219,7 +219,7 @@ impl Group {
     }
 
     /// The byte of an id after its group's prefix. It chooses the subgroup.
-    pub(crate) fn position(id: &PinId) -> u8 {
+    pub fn position(id: &PinId) -> u8 {
         if Group::of(id).pool.is_default() {
             id.0[1]
         } else {
@@ -228,14 +228,14 @@ impl Group {
     }
 
     /// The group's last id with this [position](Group::position).
-    pub(crate) fn last_id_at(self, position: u8) -> PinId {
+    pub fn last_id_at(self, position: u8) -> PinId {
         let mut prefix = self.prefix();
         prefix.push(position);
         padded(&prefix, u8::MAX)
     }
 
     /// As [`Group::bounds`], of all groups with this first byte but the default pool's.
-    pub(crate) fn bounds_of_pools(byte: u8) -> (PinId, PinId) {
+    pub fn bounds_of_pools(byte: u8) -> (PinId, PinId) {
         let prefix = [&[byte][..], &[0; POOL_START - 1]].concat();
         (padded(&prefix, 0), padded(&prefix, u8::MAX))
     }
@@ -245,18 +245,18 @@ impl Group {
 pub type Holders = BTreeMap<Group, Vec<NodeId>>;
 
 /// The name of the setting with the holders of the groups with this first byte.
-pub(in crate::cluster) fn key(byte: u8) -> String {
+pub fn key(byte: u8) -> String {
     format!("{PREFIX}{byte:02x}")
 }
 
 /// The reverse of [`key`].
-pub(crate) fn byte_of_key(name: &str) -> Option<u8> {
+pub fn byte_of_key(name: &str) -> Option<u8> {
     u8::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()
 }
 
 /// Encodes the value of the setting named by [`key`]: `1 2;1/3/4:1 2 3` names two holders in the
 /// default pool and three in another.
-pub(in crate::cluster) fn to_text(holders: &Holders) -> String {
+pub fn to_text(holders: &Holders) -> String {
     let part = |(group, nodes): (&Group, &Vec<NodeId>)| {
         let nodes = nodes
             .iter()
@@ -312,7 +312,7 @@ pub struct Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::state::{FOUNDER, command::MAX_TEXT_BYTES};
+    use crate::state::{FOUNDER, command::MAX_TEXT_BYTES};
 
     fn pools() -> impl Iterator<Item = Pool> {
         (0..MAX_POOLS as u8)
@@ -323,7 +323,10 @@ mod tests {
     #[test]
     fn a_pin_is_within_the_bounds_of_its_group_and_of_no_other() {
         for n in 0..=u8::MAX {
-            let cid = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&[n]).unwrap());
+            let cid = Cid::new_v1(
+                0x55,
+                ipfs_kit_base::cid::Hash::Sha2_256.digest(&[n]).unwrap(),
+            );
             for pool in pools() {
                 let id = pool.pin_id(&cid);
                 let group = Group::of(&id);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteArray;
 
 use super::{StateError, StateRead, StateReader, rows::Table};
-use crate::cluster::model::ClusterId;
+use crate::model::ClusterId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyHistory {

@@ -11,13 +11,14 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
+use ipfs_kit_base::{NodeId, PeerId, id_text};
+
 use super::{
     Event, MAX_MEMBERS, StateError,
     facts::{Facts, MemberFacts},
     rows::Table,
 };
-use crate::base::{NodeId, PeerId, id_text};
-use crate::cluster::model::Member;
+use crate::model::Member;
 
 /// The cached rows of one table.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl<K: Copy + Ord, V: Clone> CachedTable<K, V> {
 
     /// Returns all rows. Loads them with `read_all` if none are cached, and reloads stale ones with
     /// `read_one`.
-    pub fn read(
+    pub(super) fn read(
         &self,
         read_all: impl FnOnce() -> Result<BTreeMap<K, V>, StateError>,
         read_one: impl Fn(K) -> Result<Option<V>, StateError>,
@@ -114,7 +115,7 @@ pub(crate) struct MemberCache {
 
 impl MemberCache {
     /// Announces a change that is about to be committed.
-    pub fn prepare(&self, event: &Event) {
+    pub(crate) fn prepare(&self, event: &Event) {
         match event {
             Event::MemberChanged { node } | Event::MemberRemoved { node, .. } => {
                 self.members.will_change(*node)
@@ -132,7 +133,7 @@ impl MemberCache {
     }
 
     /// Records that the announced changes are committed.
-    pub fn committed(&self) {
+    pub(crate) fn committed(&self) {
         self.members.committed();
         self.facts.committed();
     }

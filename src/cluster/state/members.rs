@@ -1,9 +1,8 @@
 //! Sans-IO: commands on members: founding, admission, roles, states, removal.
 
-use crate::{
-    base::{Kind, NodeId, PeerId, Role},
-    cluster::model::{ClusterId, Member, MemberInfo, MemberState},
-};
+use ipfs_kit_base::{Kind, NodeId, PeerId, Role};
+
+use crate::model::{ClusterId, Member, MemberInfo, MemberState};
 
 use super::{
     FIRST_EPOCH, FOUNDER, MAX_MEMBERS,
@@ -32,14 +31,17 @@ pub struct NewEpoch {
 
 /// Begins a new epoch with `master` as the only master, after the loss of a majority or of all
 /// masters. This is not a logged command: the log before `index` is replaced by a snapshot of the
-/// changed state. `log_id` is random: see [`StateReader::log_id`].
-pub fn begin_epoch(
+/// changed state. `log_id` is random: see [`StateReader::log_id`]. With `new_id`, the state becomes
+/// that of another cluster.
+pub(crate) fn begin_epoch(
     view: &mut Overlay<'_>,
     index: u64,
     master: &MemberInfo,
     log_id: u64,
+    new_id: Option<ClusterId>,
 ) -> Result<NewEpoch, StateError> {
     let (mut meta, level) = reader::meta(view)?;
+    meta.cluster = new_id.or(meta.cluster);
     meta.epoch = meta
         .epoch
         .checked_add(1)

@@ -6,20 +6,19 @@
 //! log indexes and so unique; a completion and the pin of its result are one step. Start with
 //! [`command`], then [`apply`](mod@apply).
 
-pub(crate) mod admission;
+pub mod admission;
 pub mod apply;
-pub(crate) mod backups;
+pub mod backups;
 mod batch_commands;
 mod batch_rows;
 mod batches;
-pub(crate) mod catalog;
+pub mod catalog;
 pub mod command;
 mod dedup;
 mod error;
 pub mod facts;
 pub mod group;
-pub(crate) mod keys;
-pub(crate) mod legacy;
+pub mod keys;
 mod level;
 mod member_cache;
 mod members;
@@ -28,35 +27,32 @@ mod pins;
 mod pruning;
 pub mod reader;
 pub mod records;
-pub(crate) mod registry;
+pub mod registry;
 pub mod rows;
 pub mod settings;
 pub mod stored_errors;
-pub(crate) mod subgroup;
+pub mod subgroup;
 pub mod tables;
 mod task_cache;
 mod task_rows;
-mod tasks;
+pub mod tasks;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 pub mod view;
 
-use crate::base::NodeId;
+use ipfs_kit_base::NodeId;
 
 pub use apply::{Applied, apply};
 pub use command::{Command, Entry, Event, PinChange, Reply, Request};
 pub use error::StateError;
-pub use level::FEATURE_LEVEL;
-pub use level::HOLDS_LEVEL;
-pub(crate) use level::{
-    AUTHORS_LEVEL, FULL_RETENTION_LEVEL, PRIVACY_LEVEL, REKEY_LEVEL, REWIND_LEVEL, ROWS_LEVEL,
-    SPLIT_LEVEL, UNDO_LEVEL,
-};
+pub use level::{FEATURE_LEVEL, OLDEST_LEVEL};
 pub(crate) use member_cache::MemberCache;
-pub(crate) use members::{NewEpoch, begin_epoch};
-pub(crate) use pruning::PRUNE_ABOVE;
+pub use members::NewEpoch;
+pub(crate) use members::begin_epoch;
 pub use reader::StateReader;
-pub use records::{Meta, PinId, STATE_TABLES, SettingRecord};
+pub(crate) use records::STATE_TABLES;
+pub use records::{Meta, PinId, SettingRecord};
 pub use tables::KvTables;
 pub(crate) use task_cache::TaskCache;
 pub use view::{Change, Overlay, Row, StateRead};
@@ -72,24 +68,24 @@ pub const MAX_LIVE_TASKS: u64 = 100_000;
 /// and the transient ones of a fast flow.
 pub const MAX_TASKS: u64 = 1_000_000;
 /// Task records beyond [`MAX_TASKS`] that are reserved for authors that have few.
-pub(crate) const RESERVED_TASKS: u64 = 100_000;
+pub const RESERVED_TASKS: u64 = 100_000;
 /// The limit of pin records.
 pub const MAX_PINS: u64 = 10_000_000;
 /// The limit of current members.
 pub const MAX_MEMBERS: u64 = 10_000;
 /// The limit of settings.
-pub const MAX_SETTINGS: usize = 1_000;
+pub(crate) const MAX_SETTINGS: usize = 1_000;
 /// The limit of replies kept for deduplication.
 pub const MAX_REPLIES: u64 = 100_000;
 /// A reply is kept at least this long, in milliseconds.
-pub const REPLY_KEPT_MS: u64 = 600_000;
+pub(crate) const REPLY_KEPT_MS: u64 = 600_000;
 /// An ended task's record is kept this long after its spec's `not_after_ms`, in milliseconds.
 pub const TASK_KEPT_MS: u64 = 3_600_000;
 /// Attempts at a task before it fails permanently.
 pub const MAX_ATTEMPTS: u32 = 5;
 /// The limit of nodes in a task's list of failed attempts.
-pub const MAX_TRIED: usize = 5;
+pub(crate) const MAX_TRIED: usize = 5;
 /// The limit of holders of one pin.
-pub const MAX_HOLDERS: usize = 64;
+pub(crate) const MAX_HOLDERS: usize = 64;
 /// The limit of records that one command removes.
-pub const FORGET_BATCH: usize = 1_000;
+pub(crate) const FORGET_BATCH: usize = 1_000;

@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, HashSet, btree_map::Entry};
 
+use ipfs_kit_base::{NodeId, PeerId};
+
 use super::{
     Command, Reply, Request, StateError, StateRead, StateReader,
     batch_commands::BatchCommand,
     batch_rows::{Batch, BatchId, MAX_BATCH_TASKS, Outputs, Place, Positions, SpecFields, bit},
-    level::BATCH_LEVEL,
+    upgrade::BATCH_LEVEL,
 };
-use crate::base::{NodeId, PeerId};
-use crate::cluster::model::{ClusterId, Fence, Outcome, TaskId, TaskState};
+use crate::model::{ClusterId, Fence, Outcome, TaskId, TaskState};
 
 /// Fewer steps stay as they are: a single task has two in its first entry.
 const MIN_STEPS: usize = 3;
@@ -20,7 +21,7 @@ const MIN_STEPS: usize = 3;
 /// For each reply to packed requests, the index of the original request that it answers. Empty if
 /// nothing was packed.
 #[derive(Debug, Default)]
-pub(crate) struct ReplyOrder(Vec<usize>);
+pub struct ReplyOrder(Vec<usize>);
 
 impl ReplyOrder {
     /// Puts replies into the order of the original requests.
@@ -61,10 +62,7 @@ struct Packer<'a, R> {
 
 impl<R: StateRead> StateReader<R> {
     /// Packs requests if all are steps of tasks. They get as many replies as before.
-    pub(crate) fn pack(
-        &self,
-        requests: Vec<Request>,
-    ) -> Result<(Vec<Request>, ReplyOrder), StateError> {
+    pub fn pack(&self, requests: Vec<Request>) -> Result<(Vec<Request>, ReplyOrder), StateError> {
         let is_step =
             |request: &Request| request.client == [0; 16] && request.command.is_step_of_task();
         if requests.len() < MIN_STEPS

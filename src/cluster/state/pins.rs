@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    base::{Cid, Kind, NodeId},
-    cluster::model::{MemberState, PinRecord},
-};
+use ipfs_kit_base::{Cid, Kind, NodeId};
+
+use crate::model::{MemberState, PinRecord};
 
 use super::{
-    HOLDS_LEVEL, MAX_HOLDERS, MAX_PINS,
+    MAX_HOLDERS, MAX_PINS,
     apply::EntryContext,
     catalog::{Catalog, Entry, EntryId, USER},
     command::{Event, MAX_PIN_CHANGES, PinChange, Reply},
@@ -170,12 +169,12 @@ impl EntryContext<'_, '_> {
         changes: &[PinChange],
         mut records: BTreeMap<PinId, Option<PinRecord>>,
     ) -> Result<Reply, StateError> {
-        let catalogued = if self.level < HOLDS_LEVEL {
+        let catalogued = if self.has_copies_by_cid() {
             self.mirror_batch(changes)?
         } else {
             Default::default()
         };
-        let has_entries = self.level >= HOLDS_LEVEL && !Catalog(self.view).first(1)?.is_empty();
+        let has_entries = !self.has_copies_by_cid() && !Catalog(self.view).first(1)?.is_empty();
 
         for change in changes {
             if let PinChange::Put { cid, .. } = change {

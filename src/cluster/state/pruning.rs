@@ -8,6 +8,8 @@
 //! A fast flow completes more than [`MAX_TASKS`](super::MAX_TASKS) within [`TRANSIENT_KEPT_MS`]. So
 //! the records of batches that wait in the index are counted, and are allowed beside that limit.
 
+use ipfs_kit_base::PeerId;
+
 use super::{
     StateReader,
     apply::EntryContext,
@@ -19,14 +21,8 @@ use super::{
     tasks::STATE_KEY_ID_OFFSET,
     view::{Row, StateRead},
 };
-use crate::{
-    base::PeerId,
-    cluster::model::{TaskId, TaskRecord, TaskSpec, TaskState},
-};
+use crate::model::{TaskId, TaskRecord, TaskSpec, TaskState};
 
-/// The leader prunes while there are more task records than this. So a record is deleted early only
-/// where the cluster would otherwise refuse a task.
-pub(crate) const PRUNE_ABOVE: u64 = if cfg!(test) { 20 } else { super::MAX_TASKS };
 /// A record is kept at least this long after the task's creation and end, in milliseconds: twice
 /// the default time for which an author repeats its submission.
 pub(super) const TRANSIENT_KEPT_MS: u64 = 120_000;
@@ -92,7 +88,7 @@ pub(super) fn limited(tables: &dyn StateRead, records: u64) -> Result<u64, State
 
 impl<R: StateRead> StateReader<R> {
     /// The number of task records that count towards [`MAX_TASKS`](super::MAX_TASKS).
-    pub(crate) fn limited_tasks(&self) -> Result<u64, StateError> {
+    pub fn limited_tasks(&self) -> Result<u64, StateError> {
         limited(&self.tables, self.meta()?.tasks)
     }
 

@@ -4,12 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sha2::{Digest, Sha256};
 
-use crate::{
-    base::{Cid, NodeId, OrderBy, PeerId},
-    cluster::model::{
-        ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState,
-        task::FailedAttempt,
-    },
+use ipfs_kit_base::{Cid, NodeId, OrderBy, PeerId};
+
+use crate::model::{
+    ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState, task::FailedAttempt,
 };
 
 use super::{
@@ -39,10 +37,6 @@ pub struct StateReader<R> {
     pub(super) tasks: TaskCache,
     pub(super) member_cache: Option<Arc<MemberCache>>,
 }
-
-// The released type is unwind-safe, which parking_lot's locks do not declare.
-impl<R: std::panic::UnwindSafe> std::panic::UnwindSafe for StateReader<R> {}
-impl<R: std::panic::RefUnwindSafe> std::panic::RefUnwindSafe for StateReader<R> {}
 
 impl<R: StateRead> StateReader<R> {
     /// Reads from `tables`.
@@ -117,7 +111,7 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// A current member by its peer id.
-    pub fn member_by_peer(&self, peer: &PeerId) -> Result<Option<Member>, StateError> {
+    pub(crate) fn member_by_peer(&self, peer: &PeerId) -> Result<Option<Member>, StateError> {
         match node_of_peer(&self.tables, peer)? {
             Some(node) => self.member(node),
             None => Ok(None),
@@ -137,26 +131,18 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// Whether `peer` is a member under the id `node`. It reads only the index.
-    pub(in crate::cluster) fn is_current(
-        &self,
-        peer: &PeerId,
-        node: NodeId,
-    ) -> Result<bool, StateError> {
+    pub fn is_current(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
         Ok(node_of_peer(&self.tables, peer)? == Some(node))
     }
 
     /// Whether a member is drained, also while it is lost.
-    pub(in crate::cluster) fn is_drained(&self, node: NodeId) -> Result<bool, StateError> {
+    pub(crate) fn is_drained(&self, node: NodeId) -> Result<bool, StateError> {
         Ok(member_row(&self.tables, node)?.is_some_and(|row| row.draining))
     }
 
     /// As [`StateReader::is_removed`], but also true if the member's admission was lost with the
     /// log of an earlier epoch.
-    pub(in crate::cluster) fn was_removed(
-        &self,
-        peer: &PeerId,
-        node: NodeId,
-    ) -> Result<bool, StateError> {
+    pub fn was_removed(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
         if self.is_current(peer, node)? {
             return Ok(false);
         }
@@ -172,13 +158,13 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// Whether `node` is of this epoch, but has not been admitted as far as this state knows.
-    pub(in crate::cluster) fn is_unknown(&self, node: NodeId) -> Result<bool, StateError> {
+    pub(crate) fn is_unknown(&self, node: NodeId) -> Result<bool, StateError> {
         Ok(self.member(node)?.is_none() && node.epoch() == self.meta()?.epoch)
     }
 
     /// A nonzero number that changes whenever the log is replaced. The epoch is not enough: it
     /// repeats when a backup from before a recovery is restored.
-    pub(in crate::cluster) fn log_id(&self) -> Result<u64, StateError> {
+    pub fn log_id(&self) -> Result<u64, StateError> {
         Ok(self
             .setting(LOG_ID)?
             .and_then(|record| record.value.parse().ok())
@@ -254,7 +240,7 @@ impl<R: StateRead> StateReader<R> {
 
     /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which
     /// need not exist.
-    pub(crate) fn tasks_in(
+    pub fn tasks_in(
         &self,
         state: TaskState,
         after: Option<(u64, TaskId)>,
@@ -349,7 +335,7 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// As [`StateReader::pins`], up to `last`.
-    pub(crate) fn pins_between(
+    pub fn pins_between(
         &self,
         after: &PinId,
         last: &PinId,
@@ -364,7 +350,7 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// The ids of all pins of `cid`.
-    pub(crate) fn pin_ids_of(&self, cid: &Cid) -> Result<Vec<PinId>, StateError> {
+    pub fn pin_ids_of(&self, cid: &Cid) -> Result<Vec<PinId>, StateError> {
         let prefix = super::pins::cid_prefix(cid);
         let end = next_key(&[&prefix[..], &[u8::MAX; 32]].concat());
         let rows = self
@@ -377,7 +363,7 @@ impl<R: StateRead> StateReader<R> {
 
     /// At most `limit` CIDs that have several pins, of which one is `wanted`. Reads the ids of all
     /// pins.
-    pub(crate) fn cids_with_several_pins(
+    pub fn cids_with_several_pins(
         &self,
         wanted: impl Fn(&PinId) -> bool,
         limit: usize,

@@ -2,36 +2,37 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use ipfs_kit_base::{Multiaddr, NodeId, cbor};
+
 use super::{error::StateError, level::FEATURE_LEVEL};
-use crate::base::{Multiaddr, NodeId, cbor};
-use crate::cluster::model::{ClusterId, Fence, Member, TaskRecord, task::FailedAttempt};
+use crate::model::{ClusterId, Fence, Member, TaskRecord, task::FailedAttempt};
 
 /// The table of single records, and of the rows of typed tables.
 pub const META: &str = "meta";
 /// Members by number, tombstones of removed members included.
-pub const MEMBERS: &str = "members";
+pub(crate) const MEMBERS: &str = "members";
 /// Numbers of current members by peer.
-pub const MEMBER_PEERS: &str = "member_peers";
+pub(crate) const MEMBER_PEERS: &str = "member_peers";
 /// Settings by key.
 pub const SETTINGS: &str = "settings";
 /// Tasks by id.
 pub const TASKS: &str = "tasks";
 /// Index: task ids by state and order of submission; behind them, completed transient tasks by age,
 /// and the rows and the index of batches.
-pub const TASK_STATES: &str = "task_states";
+pub(crate) const TASK_STATES: &str = "task_states";
 /// Index: ids of ended tasks by the time at which their records may be removed.
-pub const TASK_ENDS: &str = "task_ends";
+pub(crate) const TASK_ENDS: &str = "task_ends";
 /// Pins by id.
 pub const PINS: &str = "pins";
 /// Index: pin ids by CID.
-pub const PIN_CIDS: &str = "pin_cids";
+pub(crate) const PIN_CIDS: &str = "pin_cids";
 /// Replies by (client, sequence), for deduplication.
-pub const REPLIES: &str = "replies";
+pub(crate) const REPLIES: &str = "replies";
 /// Index: (client, sequence) by time.
-pub const REPLY_TIMES: &str = "reply_times";
+pub(crate) const REPLY_TIMES: &str = "reply_times";
 
 /// Every table of the replicated state, in the order of snapshots and hashes.
-pub const STATE_TABLES: [&str; 11] = [
+pub(crate) const STATE_TABLES: [&str; 11] = [
     META,
     MEMBERS,
     MEMBER_PEERS,
@@ -46,7 +47,7 @@ pub const STATE_TABLES: [&str; 11] = [
 ];
 
 /// Key of the [`Meta`] record.
-pub const META_KEY: &[u8] = b"state";
+pub(crate) const META_KEY: &[u8] = b"state";
 
 /// The format version of records; readers refuse others.
 const RECORD_VERSION: u8 = 1;
@@ -169,7 +170,7 @@ pub(super) struct TaskRow {
     #[serde(rename = "told")]
     pub last_report: Option<(Fence, [u8; 8])>,
     /// The failed attempts, oldest first; empty below
-    /// [`FAILURES_LEVEL`](super::level::FAILURES_LEVEL).
+    /// [`FAILURES_LEVEL`](super::upgrade::FAILURES_LEVEL).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<FailedAttempt>,
     /// Whether the spec has [a row of its own](super::task_rows).
@@ -204,14 +205,14 @@ pub(super) struct ReplyRecord {
 }
 
 /// The key of a node's record.
-pub fn node_key(node: NodeId) -> [u8; 8] {
+pub(crate) fn node_key(node: NodeId) -> [u8; 8] {
     node.0.to_be_bytes()
 }
 
 /// Decodes and encodes a row of any table of the state.
 #[cfg(test)]
 pub(crate) fn reencode(table: &str, row: &[u8]) -> Result<Vec<u8>, StateError> {
-    use crate::cluster::model::PinRecord;
+    use crate::model::PinRecord;
 
     fn round_trip<T: Serialize + DeserializeOwned>(
         table: &'static str,

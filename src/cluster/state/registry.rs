@@ -2,10 +2,12 @@
 //! in one step.
 //!
 //! Rows are numbered in the order of their writing, so a member that keeps a copy reads only the
-//! new ones. `crate::registry` gives them their meaning.
+//! new ones. `ipfs_kit_datasets` gives them their meaning.
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
+
+use ipfs_kit_base::Kind;
 
 use super::{
     Reply, StateError, StateRead, StateReader,
@@ -14,7 +16,6 @@ use super::{
     group::Pool,
     rows::Table,
 };
-use crate::base::Kind;
 
 /// A version's description has 16 KiB at most; the rest is for its name, id and author.
 const MAX_ROW_BYTES: usize = 17 * 1024;
@@ -70,7 +71,7 @@ fn key(number: u64) -> String {
 
 impl<R: StateRead> StateReader<R> {
     /// At most `limit` rows that follow `after`; `None` if the table has no such position.
-    pub(crate) fn registry_rows(
+    pub fn registry_rows(
         &self,
         after: Position,
         limit: usize,

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use ipfs_kit_base::Kind;
+
 use super::{
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
-    legacy,
     reader::{StateReader, get},
     records::{self, META},
     view::StateRead,
 };
-use crate::base::Kind;
 
 /// The longest key and the largest value of a row, in bytes.
 const MAX_KEY_BYTES: usize = 256;
@@ -110,23 +110,17 @@ fn expiry_key(at_ms: u64, path: &str) -> Vec<u8> {
 
 impl<R: StateRead> StateReader<R> {
     /// A row, as far as this master has applied the log.
-    pub(crate) fn row<T: Table>(&self, key: &str) -> Result<Option<T::Row>, StateError> {
-        // Read the legacy string first: the entry that deletes it also writes the rows.
-        let name = legacy::string_of(&T::path(key)).unwrap_or_default();
-        let rows = match self.setting(&name)? {
-            Some(text) => legacy::decode(&name, &text.value)?,
+    pub fn row<T: Table>(&self, key: &str) -> Result<Option<T::Row>, StateError> {
+        // In this order, since the entry that converts the rows may be applied in between.
+        let rows = match self.unconverted_rows(&T::path(key))? {
+            Some(rows) => rows,
             None => Vec::from_iter(get(&self.tables, META, &row_key(&T::path(key)))?),
         };
         Ok(T::decode(&rows)?.remove(key))
     }
 
     /// At most `limit` rows whose paths start with `prefix` and are not below `from`.
-    pub(crate) fn rows(
-        &self,
-        prefix: &str,
-        from: &str,
-        limit: usize,
-    ) -> Result<Vec<Write>, StateError> {
+    pub fn rows(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<Write>, StateError> {
         let from = row_key(from.max(prefix));
         let end = [&row_key(prefix)[..], &[u8::MAX]].concat();
         let rows = if from < end {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{CollectMap, NodeId};
+
 use super::{command::MAX_TEXT_BYTES, group::Copies, rows::Table};
-use crate::base::{CollectMap, NodeId};
 
 /// The limit of open proposals.
 const MAX_PROPOSALS: usize = 8;
@@ -17,7 +18,7 @@ pub(crate) const TARGET_COPIES: &str = "pins.target_copies";
 pub(crate) const MAX_COPIES: &str = "pins.max_copies";
 /// The default numbers of copies. The state machine compares holds with them, so changing them
 /// needs a new feature level.
-pub(crate) const DEFAULT_COPIES: Copies = Copies {
+pub const DEFAULT_COPIES: Copies = Copies {
     min: 1,
     target: 2,
     max: 3,
@@ -27,7 +28,7 @@ pub(crate) const DEFAULT_COPIES: Copies = Copies {
 pub type Values = BTreeMap<String, Option<u64>>;
 
 /// The [`Document`] without its changes, under the empty key.
-pub(crate) struct Settings;
+pub struct Settings;
 
 impl Table for Settings {
     const NAME: &str = "settings";
@@ -43,7 +44,7 @@ impl Table for History {
 }
 
 impl History {
-    pub fn key(revision: u64) -> String {
+    pub(crate) fn key(revision: u64) -> String {
         format!("{revision:020}")
     }
 }
@@ -136,7 +137,7 @@ pub struct Author {
 
 impl Document {
     /// The numbers of copies of pins that name none.
-    pub(crate) fn copies(&self) -> Copies {
+    pub fn copies(&self) -> Copies {
         let number = |name, default| self.value(name).map_or(default, |value| value as usize);
         Copies {
             min: number(MIN_COPIES, DEFAULT_COPIES.min),
@@ -217,7 +218,7 @@ impl Document {
     }
 
     /// Drops the proposals that were not decided in time.
-    pub fn expire_proposals(&mut self, now_ms: u64) {
+    pub(crate) fn expire_proposals(&mut self, now_ms: u64) {
         self.proposals
             .retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_TTL_MS);
     }

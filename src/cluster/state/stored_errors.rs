@@ -4,9 +4,10 @@
 //! texts are part of the format and never change. Readers translate them, which leaves the messages
 //! free to be reworded. Refusals are not stored and need no translation.
 
+use ipfs_kit_base::{time::span, units::format_size};
+
 use super::records::TaskRow;
-use crate::base::{time::span, units::format_size};
-use crate::cluster::model::{TaskRecord, TaskState, task::FailedAttempt};
+use crate::model::{TaskRecord, TaskState, task::FailedAttempt};
 
 /// Stored for a task that reached its deadline without an earlier error.
 pub(super) const TIMED_OUT: &str = "its time was over before it was done";

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use ipfs_kit_base::NodeId;
+
 use super::{
     PinId, StateError, StateRead, StateReader,
     group::{self, Group},
     records,
     rows::{Table, Write},
 };
-use crate::base::NodeId;
 
 /// The pins of a group whose [`Group::position`] is in a range. They have the same holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -123,7 +124,7 @@ impl Subgroups {
 
 impl<R: StateRead> StateReader<R> {
     /// The subgroups of a group, in their order; at least one.
-    pub(crate) fn placement_of(&self, group: Group) -> Result<Vec<Placed>, StateError> {
+    pub fn placement_of(&self, group: Group) -> Result<Vec<Placed>, StateError> {
         let placed = self
             .read_placement(group.byte, &Subgroups::prefix(group))?
             .remove(&group);
@@ -131,10 +132,7 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// The subgroups of the placed groups with this first byte.
-    pub(crate) fn placement_with(
-        &self,
-        byte: u8,
-    ) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
+    pub fn placement_with(&self, byte: u8) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
         self.read_placement(byte, &format!("{byte:02x}"))
     }
 
@@ -191,9 +189,10 @@ impl<R: StateRead> StateReader<R> {
 mod tests {
     use proptest::prelude::*;
 
+    use ipfs_kit_base::{Cid, cid::Hash};
+
     use super::*;
-    use crate::base::{Cid, cid::Hash};
-    use crate::cluster::state::group::Pool;
+    use crate::state::group::Pool;
 
     proptest! {
         #[test]

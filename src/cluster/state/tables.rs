@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, fmt, ops::Bound, sync::Arc};
 
-use crate::store::{Batch, Kv};
+use ipfs_kit_store::{Batch, Kv};
 
 use super::{
     error::StateError,
@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// How many rows this thread has read since the last call. A read that finds nothing counts as one.
-pub(in crate::cluster) fn take_rows_read() -> u64 {
+pub fn take_rows_read() -> u64 {
     ROWS_READ.take()
 }
 

@@ -16,7 +16,7 @@ use super::{
     task_rows,
     view::StateRead,
 };
-use crate::cluster::model::TaskId;
+use crate::model::TaskId;
 
 /// The number of cached rows. The first two bytes of a task's id choose its slot.
 const SLOTS: usize = 1_024;
@@ -44,7 +44,7 @@ impl fmt::Debug for TaskCache {
 }
 
 impl TaskCache {
-    pub fn enabled() -> Self {
+    pub(crate) fn enabled() -> Self {
         TaskCache(
             (0..SLOTS).map(|_| Mutex::default()).collect(),
             (0..BATCH_SLOTS).map(|_| Mutex::default()).collect(),

@@ -1,18 +1,19 @@
 //! Sans-IO: the layout of a task in the table [`TASKS`].
 //!
-//! From [`SPEC_ROW_LEVEL`](super::level::SPEC_ROW_LEVEL) on, a new task has two rows: its progress
+//! From [`SPEC_ROW_LEVEL`](super::upgrade::SPEC_ROW_LEVEL) on, a new task has two rows: its progress
 //! under its id, and its spec, which is written once, under the next key. An older task keeps its
 //! single row until it is deleted.
 
 use serde_bytes::{ByteArray, Bytes};
+
+use ipfs_kit_base::cbor;
 
 use super::{
     error::StateError,
     records::{self, TASKS, TaskRow},
     view::StateRead,
 };
-use crate::base::cbor;
-use crate::cluster::model::{Fence, TaskId, TaskSpec, progress::Progress};
+use crate::model::{Fence, TaskId, TaskSpec, progress::Progress};
 
 /// The format version of a row without the spec.
 const SPLIT_VERSION: u8 = 2;

@@ -2,13 +2,12 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::{
-    base::{Kind, NodeId, PeerId, cbor, units::plural},
-    cluster::model::{
-        Fence, MemberState, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
-        spec::{CLOCK_SKEW_MS, MAX_LIFE_MS},
-        task::{FailedAttempt, MAX_MESSAGE_BYTES},
-    },
+use ipfs_kit_base::{Kind, NodeId, PeerId, cbor, units::plural};
+
+use crate::model::{
+    Fence, MemberState, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
+    spec::{CLOCK_SKEW_MS, IN_JOB, MAX_LIFE_MS},
+    task::{FailedAttempt, MAX_MESSAGE_BYTES},
 };
 
 use super::{
@@ -18,16 +17,18 @@ use super::{
     batch_rows::BatchId,
     command::{Event, Reply},
     error::StateError,
-    level::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
     pins::pin_limit_reached,
     pruning::{self, prune_key},
-    reader::{get, id_of, member_row},
+    reader::{StateReader, get, id_of, member_row},
     records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     stored_errors,
     task_rows::{encode_spec, spec_key},
+    upgrade::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
     view::StateRead,
 };
 
+/// From this feature level on, an attempt that a stopping member returns does not count.
+pub const FREE_RETURN_LEVEL: u32 = 8;
 /// The delay before a failed task is retried is this many milliseconds, doubled once for each
 /// attempt so far. The result is stored, so it cannot follow the shared retry policy.
 const RETRY_BASE_DELAY_MS: u64 = 500;
@@ -74,6 +75,15 @@ pub(super) fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
     std::array::from_fn(|i| hash[i])
 }
 
+impl<R: StateRead> StateReader<R> {
+    /// Whether members copy a pin. They leave out the outputs of a job's tasks unless `with_jobs`:
+    /// the job repeats a task whose output is lost, and pins its own result.
+    pub fn is_copied(&self, pin: &PinRecord, with_jobs: bool) -> bool {
+        let is_in_job = |task| matches!(self.task(task), Ok(Some(record)) if record.spec.params.contains_key(IN_JOB));
+        with_jobs || !pin.task.as_ref().is_some_and(is_in_job)
+    }
+}
+
 impl EntryContext<'_, '_> {
     /// Writes a task's new state; `old` is its previous state.
     fn save_task(
@@ -100,7 +110,9 @@ impl EntryContext<'_, '_> {
 
         if let Some(old) = old {
             let key = state_key(old, record.accepted_index, &record.id);
-            if record.state == TaskState::Assigned && record.attempts == 1 {
+            // A task that was returned is pending for the second time.
+            let is_first = record.attempts == 1 && record.not_before_ms == 0;
+            if record.state == TaskState::Assigned && is_first {
                 self.view.retract(TASK_STATES, key);
             } else {
                 self.view.delete(TASK_STATES, key);
@@ -216,7 +228,7 @@ impl EntryContext<'_, '_> {
     ) -> Result<Option<Reply>, StateError> {
         let refuse = |kind: Kind, message: &str| Ok(Some(Reply::refused(kind, message)));
 
-        let keys = || super::StateReader::new(&*self.view).key_history();
+        let keys = || StateReader::new(&*self.view).key_history();
         if self.meta.cluster != Some(spec.cluster) && !keys()?.ids.contains(&spec.cluster) {
             return refuse(Kind::Invalid, "the spec is for another cluster");
         }
@@ -489,6 +501,35 @@ impl EntryContext<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Requeues the tasks of those of `attempts` that are still running, as if they had not begun.
+    pub(super) fn return_attempts(
+        &mut self,
+        attempts: &[(TaskId, Fence)],
+    ) -> Result<Reply, StateError> {
+        if self.level < FREE_RETURN_LEVEL {
+            self.end_attempts(attempts, stored_errors::WORKER_STOPPED)?;
+            return Ok(self.done());
+        }
+
+        for &(id, fence) in attempts {
+            let Some(mut row) = self.task_row(&id)? else {
+                continue;
+            };
+            let record = &mut row.record;
+            if let Some(node) = record.node
+                && record.state == TaskState::Assigned
+                && record.fence == Some(fence)
+            {
+                record.state = TaskState::Pending;
+                record.attempts -= 1;
+                record.not_before_ms = self.meta.time_ms;
+                self.save_task(row, Some(TaskState::Assigned))?;
+                self.events.push(Event::TaskRequeued { id, node, fence });
+            }
+        }
+        Ok(self.done())
     }
 
     pub(super) fn expire(

@@ -7,14 +7,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use ipfs_kit_client::{AddOptions, Client, routes};
+use ipfs_kit_jobs::name_some;
+
 use super::{
     Answer, Effect, Output, Server, Tool, ToolError,
     page::{Page, Paging, take_list},
 };
-use crate::{
-    http::{Client, client::AddOptions},
-    mcp::location::{self, Found},
-};
+use crate::mcp::location::{self, Found};
 
 /// The bytes that `read_file` returns without a `limit`.
 const DEFAULT_BYTES: u64 = 16 * 1024;
@@ -89,7 +89,7 @@ pub(super) fn tools() -> Vec<Tool> {
 
 /// Returns `bytes` as a string if they are text. If the file `continues`, an incomplete last
 /// character is left for the next read.
-pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
+pub(crate) fn text(bytes: &[u8], continues: bool) -> Option<&str> {
     let whole = match std::str::from_utf8(bytes) {
         Err(error) if continues && error.error_len().is_none() => &bytes[..error.valid_up_to()],
         _ => bytes,
@@ -224,7 +224,10 @@ pub(in crate::mcp) async fn entries(
 async fn stat(Server { client, .. }: Server, args: List) -> Answer {
     let target = location::find(&client, &args.path).await?;
     let mut found: Value = client
-        .get_json("/api/v2/meta", &[("arg", &target.stat.cid)])
+        .call(
+            routes::META.read_as::<Value>(),
+            &[("arg", &target.stat.cid)],
+        )
         .await?;
     let page = Page::new(&args.paging)?.fill(take_list(&mut found, "records"));
 
@@ -248,8 +251,8 @@ async fn search(Server { client, .. }: Server, args: Search) -> Answer {
     let page = Page::new(&args.paging)?;
     let limit = page.needed().to_string();
     let mut found: Value = client
-        .get_json(
-            "/api/v2/meta/query",
+        .call(
+            routes::META_QUERY.read_as::<Value>(),
             &[("q", &args.query), ("limit", &limit)],
         )
         .await?;
@@ -267,7 +270,7 @@ struct Add {
     /// The content of a new file
     text: Option<String>,
     /// Instead of `text`: a file or folder below one that the operator has allowed; hidden files
-    /// are left out
+    /// and those that a .ipfsignore names are left out
     local_path: Option<String>,
     /// Name of the pin, which list_pins shows
     name: Option<String>,
@@ -299,5 +302,21 @@ async fn add(
             ));
         }
     };
-    Ok(json!({"cid": added.cid, "uri": format!("ipfs://{}", added.cid), "files": added.files}))
+
+    let uri = format!("ipfs://{}", added.cid);
+    let mut answer = json!({"cid": added.cid, "uri": uri, "files": added.files});
+    let left_out = [added.left_out.hidden, added.left_out.ignored].concat();
+    let omissions = [
+        ("hidden or ignored files", left_out),
+        ("the targets of links", added.left_out.link_targets),
+    ];
+    let warnings: Vec<_> = omissions
+        .iter()
+        .filter(|(_, paths)| !paths.is_empty())
+        .map(|(what, paths)| format!("left out {what}: {}", name_some(paths)))
+        .collect();
+    if !warnings.is_empty() {
+        answer["warnings"] = json!(warnings);
+    }
+    Ok(answer)
 }

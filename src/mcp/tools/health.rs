@@ -1,5 +1,7 @@
 //! The tool that shows the state of the node and its cluster.
 
+use ipfs_kit_client::routes;
+
 use serde_json::{Value, json};
 
 use super::{
@@ -28,7 +30,7 @@ pub(super) fn tools() -> Vec<Tool> {
 }
 
 async fn health(Server { client, .. }: Server, paging: Paging) -> Answer {
-    let node: Value = client.get_json("/status", &[]).await?;
+    let node: Value = client.call(routes::STATUS.read_as::<Value>(), &[]).await?;
     let keys = [
         "id",
         "agent_version",
@@ -46,7 +48,9 @@ async fn health(Server { client, .. }: Server, paging: Paging) -> Answer {
         return Ok(json!({"node": node, "cluster": null}));
     }
 
-    let mut cluster: Value = client.get_json("/api/v1/cluster/status", &[]).await?;
+    let mut cluster: Value = client
+        .call(routes::CLUSTER_STATUS.read_as::<Value>(), &[])
+        .await?;
     let mut members = take_list(&mut cluster, "members");
     for member in &mut members {
         // Addresses are left out to keep the answer short.

@@ -4,14 +4,18 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
+
+use ipfs_kit_client::routes;
+use ipfs_kit_jobs::{Job, JobLog};
+use ipfs_kit_worker::plain_text;
 
 use super::{
     Answer, Effect, Server, Tool,
     page::{Page, Paging},
     schema::Keys,
 };
-use crate::{jobs::JobLog, mcp::location, work::plain_text};
+use crate::mcp::location;
 
 const MAX_WAIT_SECONDS: u64 = 20;
 /// How much of the end of each task's log an answer has.
@@ -87,7 +91,7 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
         ("foreground", Some("true")),
     ];
     let query = args.paging.query(&limit, &filters);
-    Ok(client.get_json("/api/v1/jobs", &query).await?)
+    Ok(client.call(routes::JOBS.read_as::<Value>(), &query).await?)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -103,8 +107,8 @@ struct Status {
 async fn status(Server { client, .. }: Server, args: Status) -> Answer {
     let wait_ms = (args.wait_seconds.min(MAX_WAIT_SECONDS) * 1000).to_string();
     Ok(client
-        .get_json(
-            "/api/v1/jobs/status",
+        .call(
+            routes::JOBS_STATUS.read_as::<Value>(),
             &[("id", &args.id), ("wait_ms", &wait_ms)],
         )
         .await?)
@@ -173,11 +177,22 @@ struct Run {
     reduce: Option<String>,
 }
 
-async fn run(Server { client, .. }: Server, mut job: Run) -> Answer {
-    for input in job.with.values_mut().chain([&mut job.over]) {
+async fn run(Server { client, .. }: Server, args: Run) -> Answer {
+    let mut job = Job::new(args.kind, location::normalize(&args.over));
+    job.with = args.with;
+    for input in job.with.values_mut() {
         *input = location::normalize(input);
     }
-    Ok(client.post_json("/api/v1/jobs/submit", &job).await?)
+    job.push = args.push;
+    job.params = args.params;
+    job.glob = args.glob;
+    job.each = args.each;
+    job.reuse = Some(args.reuse);
+    job.reduce = args.reduce;
+
+    Ok(client
+        .post(routes::JOBS_SUBMIT.read_as::<Value>(), &job)
+        .await?)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -189,8 +204,6 @@ struct Cancel {
 
 async fn cancel(Server { client, .. }: Server, args: Cancel) -> Answer {
     Ok(client
-        .call_kubo("/api/v1/jobs/cancel", &[("id", &args.id)])
-        .await?
-        .json()
+        .call(routes::JOBS_CANCEL.read_as::<Value>(), &[("id", &args.id)])
         .await?)
 }

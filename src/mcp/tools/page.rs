@@ -13,7 +13,7 @@ const PAGE_BYTES: usize = 32 * 1024;
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
 #[derive(Default, Deserialize, JsonSchema)]
-pub struct Paging {
+pub(crate) struct Paging {
     /// `next` of the previous answer
     pub cursor: Option<String>,
     /// Maximum number of items: 50 by default, at most 200
@@ -21,12 +21,12 @@ pub struct Paging {
 }
 
 impl Paging {
-    pub fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.limit.unwrap_or(DEFAULT_ITEMS).clamp(1, MAX_ITEMS)
     }
 
     /// The query for a route with its own pagination, including the `filters` that are set.
-    pub fn query<'a>(
+    pub(crate) fn query<'a>(
         &'a self,
         limit: &'a str,
         filters: &[(&'static str, Option<&'a str>)],
@@ -42,7 +42,7 @@ impl Paging {
 
 /// A page of a list that is read from its start; the cursor is a position.
 #[derive(Default)]
-pub struct Page {
+pub(crate) struct Page {
     pub items: Vec<Value>,
     pub next: Option<String>,
     start: usize,
@@ -65,12 +65,12 @@ impl Page {
     }
 
     /// How many items of the list fill the page and show whether another follows.
-    pub fn needed(&self) -> usize {
+    pub(crate) fn needed(&self) -> usize {
         self.end + 1
     }
 
     /// Offers the list's next item. Returns false, without taking it, once the page is complete.
-    pub fn push(&mut self, item: Value) -> bool {
+    pub(crate) fn push(&mut self, item: Value) -> bool {
         if self.position >= self.end || self.bytes >= PAGE_BYTES {
             self.next = Some(self.position.to_string());
             return false;
@@ -84,7 +84,7 @@ impl Page {
         true
     }
 
-    pub fn fill(mut self, items: impl IntoIterator<Item = Value>) -> Page {
+    pub(crate) fn fill(mut self, items: impl IntoIterator<Item = Value>) -> Page {
         for item in items {
             if !self.push(item) {
                 break;
@@ -93,13 +93,13 @@ impl Page {
         self
     }
 
-    pub fn answer(self, key: &str) -> Value {
+    pub(crate) fn answer(self, key: &str) -> Value {
         json!({key: self.items, "next": self.next})
     }
 }
 
 /// Removes the list at `key` from a reply.
-pub fn take_list(reply: &mut Value, key: &str) -> Vec<Value> {
+pub(crate) fn take_list(reply: &mut Value, key: &str) -> Vec<Value> {
     match reply.as_object_mut().and_then(|reply| reply.remove(key)) {
         Some(Value::Array(items)) => items,
         _ => Vec::new(),

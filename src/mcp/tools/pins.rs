@@ -4,14 +4,20 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use ipfs_kit_client::{Client, PinQuery, routes};
+use ipfs_kit_server::http::rest::{
+    cluster_pins::PinsRequest,
+    pin_changes::{AddRequest, RemoveRequest},
+};
+
 use super::{
     Answer, Effect, Server, Tool, ToolError,
     page::{Page, Paging, take_list},
 };
-use crate::{
-    http::{Client, client::PinQuery},
-    mcp::location,
-};
+use crate::mcp::location;
+
+/// How long a pin in the cluster waits for its copies, in milliseconds. Assistants end longer calls.
+const COPIES_WAIT_MS: &str = "20000";
 
 pub(super) fn tools() -> Vec<Tool> {
     vec![
@@ -28,10 +34,10 @@ pub(super) fn tools() -> Vec<Tool> {
             Effect::Adds,
             pin,
             "Pin content, so that it is kept. On this node, the call waits for the download. In \
-             the cluster, it returns at once and members copy the content afterwards: list_pins \
-             shows their progress.",
+             the cluster, it waits briefly for the members' copies. If `copied` is false, the \
+             content is not safe yet: list_pins shows the progress.",
         )
-        .with_output(&[("cid", "string")]),
+        .with_output(&[("cid", "string"), ("copied", "boolean")]),
         Tool::new(
             "unpin",
             Effect::Removes,
@@ -64,7 +70,9 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
     let limit = args.paging.limit().to_string();
     let name = args.name.map(|name| name + "*");
     let query = args.paging.query(&limit, &[("name", name.as_deref())]);
-    let mut page: Value = client.get_json("/api/v2/cluster/pins", &query).await?;
+    let mut page: Value = client
+        .call(routes::CLUSTER_PINS.read_as::<Value>(), &query)
+        .await?;
     Ok(json!({"pins": take_list(&mut page, "pins"), "next": page["next"]}))
 }
 
@@ -107,19 +115,26 @@ async fn pin(Server { client, .. }: Server, args: Pin) -> Answer {
     let found = location::find(&client, &args.path).await?;
     let cids = [found.stat.cid.clone()];
 
+    let mut copied = true;
     if args.cluster {
-        client
-            .post_json::<Value>(
-                "/api/v2/cluster/pins",
-                &json!({"cids": cids, "name": args.name}),
-            )
+        let request = AddRequest {
+            pins: pins_request(&cids),
+            name: args.name,
+            ..AddRequest::default()
+        };
+        client.post(routes::CLUSTER_PINS_ADD, &request).await?;
+
+        let query = [("cid", cids[0].as_str()), ("wait_ms", COPIES_WAIT_MS)];
+        let status: Value = client
+            .call(routes::CLUSTER_PINS_STATUS.read_as::<Value>(), &query)
             .await?;
+        copied = status["copied"] == true;
     } else {
         client
             .pin(&cids, true, args.name.as_deref(), |_, _| ())
             .await?;
     }
-    Ok(found.annotate(json!({"cid": cids[0]})))
+    Ok(found.annotate(json!({"cid": cids[0], "copied": copied})))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -127,6 +142,8 @@ async fn pin(Server { client, .. }: Server, args: Pin) -> Answer {
 struct Unpin {
     /// The pin's CID
     cid: String,
+    /// With `cluster`, the name of the pin; needed for a pin that someone else made
+    name: Option<String>,
     /// Remove the cluster's pin instead of this node's
     #[serde(default)]
     cluster: bool,
@@ -135,11 +152,21 @@ struct Unpin {
 async fn unpin(Server { client, .. }: Server, args: Unpin) -> Answer {
     let cids = [args.cid];
     if args.cluster {
-        client
-            .post_json::<Value>("/api/v2/cluster/pins/rm", &json!({"cids": cids}))
-            .await?;
+        let request = RemoveRequest {
+            pins: pins_request(&cids),
+            name: args.name,
+            ..RemoveRequest::default()
+        };
+        client.post(routes::CLUSTER_PINS_RM, &request).await?;
     } else {
         client.unpin(&cids, true).await?;
     }
     Ok(json!({"cid": cids[0]}))
+}
+
+fn pins_request(cids: &[String]) -> PinsRequest {
+    PinsRequest {
+        cids: cids.to_vec(),
+        ..PinsRequest::default()
+    }
 }

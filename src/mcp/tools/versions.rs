@@ -1,5 +1,7 @@
 //! Tools for datasets and models.
 
+use ipfs_kit_client::routes;
+
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -39,9 +41,15 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
     let mut reply: Value = match &args.name {
         Some(name) => {
             let query = [kind, ("arg", name)];
-            client.get_json("/api/v1/registry/log", &query).await?
+            client
+                .call(routes::REGISTRY_LOG.read_as::<Value>(), &query)
+                .await?
         }
-        None => client.get_json("/api/v1/registry", &[kind]).await?,
+        None => {
+            client
+                .call(routes::REGISTRY.read_as::<Value>(), &[kind])
+                .await?
+        }
     };
 
     let page = Page::new(&args.paging)?.fill(take_list(&mut reply, "versions"));

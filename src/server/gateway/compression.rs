@@ -12,8 +12,9 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt, stream};
 
+use ipfs_kit_base::heavy;
+
 use super::request::header_text;
-use crate::base::heavy;
 
 /// A smaller response gains nothing.
 const MIN_BYTES: u64 = 1024;

@@ -4,15 +4,10 @@ use std::{io, net::SocketAddr, path::PathBuf, time::Duration};
 
 use axum::http::StatusCode;
 
-use crate::{
-    base::{Cid, HasKind, Kind},
-    cluster::ClusterError,
-    content::ContentError,
-    dag::DagError,
-    deny::Denied,
-    names::NameError,
-    web::WebError,
-};
+use ipfs_kit_base::{Cid, HasKind, Kind, dag::DagError, deny::Denied};
+use ipfs_kit_cluster::ClusterError;
+use ipfs_kit_ipfs::{content::ContentError, names::NameError};
+use ipfs_kit_web::WebError;
 
 /// Why the gateway does not start.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +101,7 @@ impl GatewayError {
         Self::Internal
     }
 
-    pub fn status(&self) -> StatusCode {
+    pub(super) fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest(_) | Self::BadPath { .. } => StatusCode::BAD_REQUEST,
             Self::Refused(status, _) => *status,

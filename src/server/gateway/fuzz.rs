@@ -2,17 +2,18 @@
 
 use axum::http::HeaderValue;
 
+use ipfs_kit_config::gateway::Hosts;
+
 use super::{
     redirects,
     reply::{disposition, sniff},
     request::{Route, Scope, Url, Wanted, decode_segments, route},
 };
-use crate::config::gateway::Hosts;
 
 /// The lines of the input are a host, a path, a query, an `Accept` header and an item of
 /// `gateway.hosts`. Paths survive encoding, redirects stay on the gateway, and no name breaks out
 /// of a header.
-pub fn request(data: &[u8]) {
+pub(crate) fn request(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();
     let [host, path, query, accept, listed] =
@@ -81,7 +82,7 @@ pub fn request(data: &[u8]) {
 
 /// The first line of the input is a requested path, the rest is the file. Only the file can name
 /// another host.
-pub fn redirects(data: &[u8]) {
+pub(crate) fn redirects(data: &[u8]) {
     let (request, file) = data.split_at(
         data.iter()
             .position(|byte| *byte == b'\n')

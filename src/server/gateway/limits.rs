@@ -19,14 +19,15 @@ use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Sleep;
 
+use ipfs_kit_config::gateway::GatewayOptions;
+
 use super::error::{GatewayError, Result};
-use crate::config::gateway::GatewayOptions;
 
 /// Largest response that needs no slot: it fits the socket's buffer.
 const SMALL_BYTES: u64 = 64 * 1024;
 
 /// The request slots and timeouts of one gateway.
-pub struct Limits {
+pub(crate) struct Limits {
     max_requests: usize,
     /// How long a request may take until its response begins.
     head_timeout: Duration,
@@ -37,7 +38,7 @@ pub struct Limits {
 }
 
 /// Whether a client is on this machine or in a private network, where a reverse proxy would be.
-pub fn is_nearby(client: IpAddr) -> bool {
+pub(crate) fn is_nearby(client: IpAddr) -> bool {
     match client.to_canonical() {
         IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
@@ -47,7 +48,7 @@ pub fn is_nearby(client: IpAddr) -> bool {
 /// The address that a request is counted against. Each nearby proxy appends its client to
 /// `X-Forwarded-For`; entries before the last public address come from the visitor and are not
 /// trusted.
-pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
+pub(super) fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
     let lists = headers.get_all("x-forwarded-for").into_iter().rev();
     for hop in lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b',')) {
         let hop = std::str::from_utf8(hop).unwrap_or_default().trim();
@@ -63,7 +64,7 @@ pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
 }
 
 impl Limits {
-    pub fn new(options: &GatewayOptions) -> Arc<Self> {
+    pub(super) fn new(options: &GatewayOptions) -> Arc<Self> {
         let GatewayOptions {
             max_requests,
             max_duration,
@@ -83,7 +84,7 @@ impl Limits {
     }
 
     /// Runs `respond` within the limits. A large response holds its slot until it has been sent.
-    pub async fn run(
+    pub(super) async fn run(
         self: &Arc<Self>,
         client: IpAddr,
         mut respond: Pin<&mut impl Future<Output = Result<Response>>>,

@@ -31,13 +31,12 @@ use std::{
 
 use tokio::net::TcpListener;
 
+use ipfs_kit_config::gateway::GatewayOptions;
+use ipfs_kit_node::{Node, ports::PortChoice};
+use ipfs_kit_web::{LocalCallers, Server, ServerOptions, Tls};
+
 pub use self::access::TokenCheck;
 use self::{error::StartError, service::Gateway};
-use crate::{
-    config::gateway::GatewayOptions,
-    node::{Node, ports::PortChoice},
-    web::{self, Server, ServerOptions, Tls},
-};
 
 /// The file in the repo in which programs find the gateway's URL (IPIP-280).
 const URL_FILE: &str = "gateway";
@@ -48,7 +47,8 @@ pub async fn start(
     node: &Node,
     options: GatewayOptions,
     check_token: TokenCheck,
-    accept: impl FnOnce(Server, web::Handler),
+    local_callers: LocalCallers,
+    accept: impl FnOnce(Server, ipfs_kit_web::Handler),
 ) -> Result<Option<String>, StartError> {
     let file = node.repo().dir().join(URL_FILE);
     // A killed daemon leaves the file behind.
@@ -98,9 +98,15 @@ pub async fn start(
         let _ = std::fs::remove_file(file);
     });
 
-    let gateway = Arc::new(Gateway::new(node.clone(), options, check_token));
-    let handler =
-        web::handler(move |request, connection| gateway.clone().handle(request, connection));
+    let gateway = Arc::new(Gateway::new(
+        node.clone(),
+        options,
+        check_token,
+        local_callers,
+    ));
+    let handler = ipfs_kit_web::handler(move |request, connection| {
+        gateway.clone().handle(request, connection)
+    });
     let server_options = ServerOptions {
         tls,
         tunnels: true,

@@ -16,13 +16,12 @@ use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Semaphore, time::timeout};
 
+use ipfs_kit_base::{Cid, HasKind, Kind, dag, time};
+use ipfs_kit_cluster::ClusterError;
+use ipfs_kit_ipfs::content::Content;
+use ipfs_kit_member::Cluster;
+
 use super::error::{GatewayError, Result};
-use crate::{
-    base::{Cid, HasKind, Kind, time},
-    cluster::{Cluster, ClusterError},
-    content::Content,
-    dag,
-};
 
 /// How long the pin status of a root is used without asking the cluster again.
 const FRESH_TTL: Duration = Duration::from_secs(2);
@@ -42,7 +41,7 @@ const MAX_ROOTS: NonZeroUsize = NonZeroUsize::new(16 * 1024).expect("it is not 0
 const MAX_LINKS: NonZeroUsize = NonZeroUsize::new(128 * 1024).expect("it is not 0");
 
 /// Finds the cluster pin that covers a CID, and caches the results.
-pub struct Pinned {
+pub(super) struct Pinned {
     caches: Mutex<Caches>,
     lookups: Semaphore,
 }
@@ -98,7 +97,7 @@ impl PinStatus {
 }
 
 impl Pinned {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let caches = Caches {
             roots: LruCache::sparse(MAX_ROOTS),
             links: LruCache::sparse(MAX_LINKS),
@@ -112,7 +111,12 @@ impl Pinned {
     }
 
     /// The pin that covers `cid`. Only blocks below a pin are read from `content`.
-    pub async fn pin_of(&self, cluster: &Cluster, content: &Content, cid: Cid) -> Result<Arc<Cid>> {
+    pub(crate) async fn pin_of(
+        &self,
+        cluster: &Cluster,
+        content: &Content,
+        cid: Cid,
+    ) -> Result<Arc<Cid>> {
         cluster.check_member()?;
         if let Some(pin) = self.known_pin_of(cluster, v1(cid)).await? {
             return Ok(pin);
@@ -167,7 +171,7 @@ impl Pinned {
 
     /// Tells the leader the links of a block, before the client has them. If that fails, only this
     /// gateway serves them.
-    pub async fn report(&self, cluster: &Cluster, cid: Cid, block: &[u8]) {
+    pub(super) async fn report(&self, cluster: &Cluster, cid: Cid, block: &[u8]) {
         let cid = v1(cid);
         let last = {
             let caches = self.caches();
@@ -196,7 +200,7 @@ impl Pinned {
     }
 
     /// Remembers links of a block below `pin`.
-    pub fn cover(&self, pin: &Arc<Cid>, links: impl IntoIterator<Item = Cid>) {
+    pub(crate) fn cover(&self, pin: &Arc<Cid>, links: impl IntoIterator<Item = Cid>) {
         let mut caches = self.caches();
         for link in links {
             caches.links.put(v1(link), pin.clone());

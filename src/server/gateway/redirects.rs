@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Largest file, by the specification.
-pub const MAX_BYTES: u64 = 64 * 1024;
+pub(super) const MAX_BYTES: u64 = 64 * 1024;
 /// Longest target with its placeholders replaced.
 const MAX_TARGET_BYTES: usize = 32 * 1024;
 /// Encodes a match for a query or a host, where it must not end its part of the URL.
@@ -28,7 +28,7 @@ const IN_PATH: &AsciiSet = &SEGMENT
 
 /// A line: `FROM TO [STATUS]`.
 #[derive(Debug)]
-pub struct Rule {
+pub(super) struct Rule {
     from: Vec<Vec<u8>>,
     /// If `FROM` ends in `*`, the part of the last segment before the `*`.
     splat_prefix: Option<Vec<u8>>,
@@ -37,7 +37,7 @@ pub struct Rule {
 }
 
 /// The rules of a file, in order.
-pub fn parse(file: &[u8]) -> Result<Vec<Rule>> {
+pub(super) fn parse(file: &[u8]) -> Result<Vec<Rule>> {
     // Also reads what editors on Windows save: a byte order mark selects the encoding.
     let (text, ..) = encoding_rs::UTF_8.decode(file);
 
@@ -107,7 +107,7 @@ impl Rule {
     }
 
     /// Where the rule sends a path, if it matches.
-    pub fn target(&self, path: &[Vec<u8>], has_trailing_slash: bool) -> Option<String> {
+    pub(super) fn target(&self, path: &[Vec<u8>], has_trailing_slash: bool) -> Option<String> {
         let (matched, rest) = path.split_at_checked(self.from.len())?;
         let pairs = self.from.iter().zip(matched);
         if pairs
@@ -196,7 +196,7 @@ fn ends_in_path(start: &str) -> bool {
 }
 
 /// Adds the request's query to a target; its parameters replace those of the same name.
-pub fn merge_query(target: &str, query: &str) -> String {
+pub(crate) fn merge_query(target: &str, query: &str) -> String {
     fn name(pair: &str) -> Option<&str> {
         pair.split('=').next()
     }

@@ -14,6 +14,15 @@ use axum::{
 };
 use prometheus_client::metrics::{counter::Counter, family::Family};
 
+use ipfs_kit_base::{Cid, HasKind, Kind, deny};
+use ipfs_kit_config::gateway::{GatewayOptions, HostKind, Serve};
+use ipfs_kit_ipfs::{
+    content::Content,
+    names::{Name, NameError, Names},
+};
+use ipfs_kit_node::Node;
+use ipfs_kit_web::{Connection, LocalCallers, Remote};
+
 use super::{
     access::{self, TokenCheck},
     compression,
@@ -25,17 +34,8 @@ use super::{
     routing::{self, RoutingApi},
     sites::Sites,
 };
-use crate::{
-    base::{Cid, HasKind, Kind},
-    config::gateway::{GatewayOptions, HostKind, Serve},
-    content::Content,
-    deny,
-    names::{Name, NameError, Names},
-    node::Node,
-    web::{Connection, Remote},
-};
 
-pub const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, OPTIONS");
+pub(crate) const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, OPTIONS");
 const ALLOWED_HEADERS: HeaderValue = HeaderValue::from_static(
     "Accept, Cache-Control, Content-Type, If-None-Match, If-Range, Range, User-Agent, \
      X-Requested-With",
@@ -46,7 +46,7 @@ const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
 );
 
 /// The state that all requests of a gateway share.
-pub struct Gateway {
+pub(super) struct Gateway {
     pub node: Node,
     pub options: GatewayOptions,
     pub content: Content,
@@ -55,6 +55,7 @@ pub struct Gateway {
     pub names: Names,
     pub pinned: Pinned,
     pub check_token: TokenCheck,
+    pub local_callers: LocalCallers,
     sites: Sites,
     limits: Arc<Limits>,
     routing: Option<RoutingApi>,
@@ -62,7 +63,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    pub fn new(node: Node, options: GatewayOptions, check_token: TokenCheck) -> Self {
+    pub(super) fn new(
+        node: Node,
+        options: GatewayOptions,
+        check_token: TokenCheck,
+        local_callers: LocalCallers,
+    ) -> Self {
         let (content, names) = match options.serve {
             Serve::Local => (node.content().offline(), node.name_service().local()),
             Serve::All | Serve::Cluster => (
@@ -71,6 +77,7 @@ impl Gateway {
             ),
         };
 
+        let names = names.for_sites();
         let limits = Limits::new(&options);
         let responses = Family::default();
         if let Ok(online) = node.online() {
@@ -95,6 +102,7 @@ impl Gateway {
             names,
             pinned: Pinned::new(),
             check_token,
+            local_callers,
             sites,
             limits,
             routing,
@@ -103,10 +111,15 @@ impl Gateway {
     }
 
     /// Answers one request. Errors become responses too.
-    pub async fn handle(self: Arc<Self>, request: Request, connection: Connection) -> Response {
-        let (request, body) = request.into_parts();
+    pub(super) async fn handle(
+        self: Arc<Self>,
+        request: Request,
+        connection: Connection,
+    ) -> Response {
+        let (mut request, body) = request.into_parts();
+        request.extensions.insert(connection);
         let client: IpAddr = match connection.remote {
-            Remote::Tcp(address) => address.ip(),
+            Remote::Tcp { address, .. } => address.ip(),
             Remote::Unix { .. } => Ipv4Addr::LOCALHOST.into(),
         };
 
@@ -211,7 +224,9 @@ impl Gateway {
             )
                 .into_response()),
             _ if !matches!(request.method, Method::GET | Method::HEAD) => Err(GatewayError::Method),
-            Route::Content(path, mount) => reply::content(self, request, url, &path, &mount).await,
+            Route::Content(path, mount) => {
+                Ok(reply::content(self, request, url, &path, &mount).await)
+            }
             Route::Redirect(status, location) => Ok(reply::redirect(status, &location)),
             Route::Other if url.path == "/" => Ok(reply::front_page()),
             Route::Other | Route::Unlisted(_) => Err(GatewayError::NoRoute),
@@ -257,7 +272,7 @@ impl Gateway {
 
     /// Runs a lookup of `name` within the time limit. Its large future is boxed, as most requests
     /// need none.
-    pub async fn look_up<T, F>(&self, name: &Name, lookup: impl FnOnce() -> F) -> Result<T>
+    pub(super) async fn look_up<T, F>(&self, name: &Name, lookup: impl FnOnce() -> F) -> Result<T>
     where
         F: Future<Output = Result<T, NameError>>,
     {
@@ -272,12 +287,12 @@ impl Gateway {
     }
 
     /// Errors if a deny list has the path `names` below `cid`.
-    pub fn check_path(&self, cid: &Cid, names: &[Vec<u8>]) -> Result<()> {
+    pub(super) fn check_path(&self, cid: &Cid, names: &[Vec<u8>]) -> Result<()> {
         self.check(deny::Root::Cid(cid), names)
     }
 
     /// Errors if a deny list has the path `names` below `name`.
-    pub fn check_name(&self, name: &Name, names: &[Vec<u8>]) -> Result<()> {
+    pub(super) fn check_name(&self, name: &Name, names: &[Vec<u8>]) -> Result<()> {
         match name {
             Name::Key(key) => self.check(deny::Root::Key(key), names),
             Name::Domain(domain) => self.check(deny::Root::Domain(domain), names),

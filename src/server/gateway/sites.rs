@@ -8,11 +8,9 @@ use std::{
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::{
-    base::time,
-    config::gateway::{HostKind, Hosts},
-    names::{ContentPath, Name, Names, Root},
-};
+use ipfs_kit_base::time;
+use ipfs_kit_config::gateway::{HostKind, Hosts};
+use ipfs_kit_ipfs::names::{ContentPath, Name, Names, Root};
 
 /// How long a content path waits to learn whether its host is a site.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,7 +18,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOKUP_COOLDOWN: Duration = Duration::from_secs(30);
 const MAX_HOSTS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not 0");
 
-pub struct Sites {
+pub(crate) struct Sites {
     names: Names,
     /// When DNS last failed to answer for a host in time.
     timed_out: Mutex<LruCache<Name, Instant>>,
@@ -28,7 +26,7 @@ pub struct Sites {
 
 impl Sites {
     /// Also reserves the listed sites in `names`, so that visitors' lookups cannot crowd them out.
-    pub fn new(names: Names, hosts: &Hosts) -> Self {
+    pub(super) fn new(names: Names, hosts: &Hosts) -> Self {
         let listed = hosts
             .known
             .iter()
@@ -45,7 +43,7 @@ impl Sites {
 
     /// Whether an unlisted host has a DNSLink. Waits at most [`LOOKUP_TIMEOUT`]; a late answer is
     /// used for later requests.
-    pub async fn is_site(&self, host: &Name) -> bool {
+    pub(crate) async fn is_site(&self, host: &Name) -> bool {
         if self.names.has_link(host) {
             return true;
         }

@@ -12,15 +12,14 @@ use axum::Router;
 use libp2p::multiaddr::Protocol;
 use tokio::net::UnixListener;
 
+use ipfs_kit_base::{HasKind, Kind, Multiaddr};
+use ipfs_kit_config::{AccessOptions, address, repo};
+use ipfs_kit_node::Node;
+use ipfs_kit_web::{LocalCallers, Tls, WebError};
+
 use super::{
     access::{Access, TokenError},
     route, socket,
-};
-use crate::{
-    base::{HasKind, Kind, Multiaddr},
-    config::{AccessOptions, address, repo},
-    node::Node,
-    web::{Tls, WebError},
 };
 
 /// Why the API cannot start.
@@ -65,7 +64,8 @@ impl Api {
         mut options: AccessOptions,
         bound: SocketAddr,
     ) -> Result<Api, ApiError> {
-        options.requires_token |= !bound.ip().is_loopback();
+        options.requires_token |=
+            !bound.ip().is_loopback() || !LocalCallers::are_identified_at(bound.ip());
 
         let tls = match (&options.certificate, &options.certificate_key) {
             (Some(certificate), key) => {

@@ -8,8 +8,14 @@ use axum::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{HasKind, Kind, PeerId, id_text::IdText};
+
 use super::access::redact;
-use crate::base::{HasKind, Kind, PeerId, id_text::IdText};
+
+/// The header by which a refusal tells clients whether the daemon is older than they are.
+pub(crate) const REVISION_HEADER: &str = "x-api-revision";
+/// Each release that extends the API raises it, here and in the SDKs. Release 0.3.0 sends none.
+pub(crate) const REVISION: u16 = 1;
 
 /// A failed request.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -25,7 +31,7 @@ pub struct HttpError {
 
 /// The JSON body of an error response.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorBody {
+pub(crate) struct ErrorBody {
     /// The message.
     #[serde(rename = "Message")]
     pub message: String,
@@ -136,7 +142,7 @@ impl IntoResponse for HttpError {
 /// Adapts responses under `/api/v0` to Kubo: status 400 is for malformed requests only, and other
 /// invalid arguments give status 500. Empty responses get the JSON content type, because Kubo's
 /// command line rejects responses without one.
-pub async fn as_kubo(mut response: Response) -> Response {
+pub(crate) async fn as_kubo(mut response: Response) -> Response {
     if !response.headers().contains_key(header::CONTENT_TYPE) {
         response.headers_mut().insert(
             header::CONTENT_TYPE,
@@ -180,7 +186,7 @@ pub(super) fn as_v2(mut response: Response) -> Response {
 }
 
 /// The response for an unknown path.
-pub async fn no_such_route(uri: Uri) -> Response {
+pub(crate) async fn no_such_route(uri: Uri) -> Response {
     let advice = super::rpc::commands::instead(uri.path())
         .map(|advice| format!("; {advice}"))
         .unwrap_or_default();
@@ -192,7 +198,7 @@ pub async fn no_such_route(uri: Uri) -> Response {
 }
 
 /// The response for a wrong method.
-pub async fn wrong_method(uri: Uri) -> Response {
+pub(crate) async fn wrong_method(uri: Uri) -> Response {
     let path = uri.path();
     let advice = if path.starts_with("/api/v0/") {
         format!("use POST for {path}")

@@ -9,8 +9,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
+use ipfs_kit_base::Kind;
+
 use super::HttpError;
-use crate::base::Kind;
 
 /// Middleware that answers 403 to forbidden requests.
 pub async fn check(request: Request, next: Next) -> Response {

@@ -6,17 +6,18 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use futures::{Stream, StreamExt, stream};
 
+use ipfs_kit_base::Kind;
+
 use super::HttpError;
-use crate::base::Kind;
 
 /// The default compression level, that of `gzip`.
-pub const DEFAULT_LEVEL: u32 = 6;
+pub(crate) const DEFAULT_LEVEL: u32 = 6;
 /// The maximum number of chunks compressed in one blocking call.
 const MAX_BATCH: usize = 64;
 
 /// Compresses a stream at a level from 1 (fast) to 9 (small), on blocking threads. Only chunks that
 /// are already available are buffered.
-pub fn pack<S>(level: u32, items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
+pub(super) fn pack<S>(level: u32, items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
 where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
 {
@@ -64,7 +65,7 @@ async fn run_blocking<T: Send + 'static>(
             format!("failed to compress the response: {error}"),
         )
     };
-    crate::base::spawn_blocking(work)
+    ipfs_kit_base::spawn_blocking(work)
         .await
         .map_err(|e| bug(&e))?
         .map_err(|e| bug(&e))

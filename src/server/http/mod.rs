@@ -1,41 +1,29 @@
-//! The HTTP APIs of a node, and their typed client.
+//! The HTTP APIs of a node.
 //!
 //! [`rpc`] is the Kubo-compatible `/api/v0`, [`rest`] this project's `/api/v1`, `/api/v2`,
-//! `/health` and `/metrics`; [`client`] calls both, for the command line and for programs.
+//! `/health` and `/metrics`.
 //! Invariants: every route is a row of one table (`route`), `access` checks the origin and the
 //! token of a request before its handler runs, bodies are streamed in both directions, and errors
 //! have a status and a message. Start reading at [`router`].
 
-#[doc(hidden)]
 pub mod access;
 mod api;
-pub mod client;
-mod compat;
-#[doc(hidden)]
 pub mod error;
-#[doc(hidden)]
 pub mod guard;
 mod gzip;
 mod hub;
-#[doc(hidden)]
 pub mod log;
 pub mod model;
-#[doc(hidden)]
 pub mod monitor;
 mod openapi;
-#[doc(hidden)]
+pub mod outgoing;
 pub mod params;
 mod paths;
 mod pinning;
-#[doc(hidden)]
 pub mod reply;
-#[doc(hidden)]
 pub mod rest;
-#[doc(hidden)]
 pub mod route;
-#[doc(hidden)]
 pub mod rpc;
-#[doc(hidden)]
 pub mod serving;
 mod socket;
 mod ui;
@@ -51,14 +39,13 @@ use axum::{
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
-pub(crate) use access::{Caller, UploadChecks};
-pub use client::{Client, ClientError};
-pub use error::HttpError;
-pub(crate) use route::Route;
-#[doc(hidden)]
-pub use {access::Scope, api::Api};
+use ipfs_kit_base::Tasks;
+use ipfs_kit_node::Node;
 
-use crate::{base::Tasks, node::Node, web};
+pub use access::{Caller, UploadChecks};
+pub use error::HttpError;
+pub use route::Route;
+pub use {access::Scope, api::Api};
 
 /// The size of a connection's buffer in each direction.
 const BUFFER_BYTES: usize = 400 * 1024;
@@ -67,13 +54,16 @@ const BUFFER_BYTES: usize = 400 * 1024;
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(150);
 
 /// All routes of a node, behind the origin check. They require tokens if the node's
-/// `Config::api` is beyond loopback; otherwise serve them on loopback only.
-pub fn router(node: Node) -> Router {
+/// `Config::api` is beyond loopback. Otherwise pass them to [`serve`], which tells the accounts of
+/// local callers apart; under another server, no caller needs a token.
+pub fn router(node: impl Into<Node>) -> Router {
+    let node = node.into();
     let requires_token = !node.config().api.ip().is_loopback();
     embedded_router(node, requires_token)
 }
 
-fn embedded_router(node: Node, requires_token: bool) -> Router {
+/// As [`router`], with an explicit choice about tokens.
+pub fn embedded_router(node: Node, requires_token: bool) -> Router {
     let access = Arc::new(access::Access::embedded(&node, requires_token));
     route::guarded(node, access)
 }
@@ -85,12 +75,14 @@ pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
 }
 
 /// A listener with the API's limits.
-#[doc(hidden)]
-pub fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Server {
+pub fn server(
+    listener: ipfs_kit_web::Listener,
+    tls: Option<ipfs_kit_web::Tls>,
+) -> ipfs_kit_web::Server {
     // No stall timeout: the reader of `cat` may be a pager.
-    web::Server::new(
+    ipfs_kit_web::Server::new(
         listener,
-        web::ServerOptions {
+        ipfs_kit_web::ServerOptions {
             tls,
             stall_timeout: None,
             buffer_bytes: BUFFER_BYTES,
@@ -100,14 +92,15 @@ pub fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Server {
 }
 
 /// Adapts `router` to the web server. Pending requests fail shortly after `tasks` stop.
-#[doc(hidden)]
-pub fn handler(router: Router, tasks: &Tasks) -> web::Handler {
+pub fn handler(router: Router, tasks: &Tasks) -> ipfs_kit_web::Handler {
     let router: Router = router.with_state(());
     let group = tasks.clone();
-    web::handler(move |mut request: Request, connection: web::Connection| {
-        request.extensions_mut().insert(connection);
-        respond(router.clone(), group.clone(), request)
-    })
+    ipfs_kit_web::handler(
+        move |mut request: Request, connection: ipfs_kit_web::Connection| {
+            request.extensions_mut().insert(connection);
+            respond(router.clone(), group.clone(), request)
+        },
+    )
 }
 
 async fn respond(router: Router, group: Tasks, request: Request) -> Response {

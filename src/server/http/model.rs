@@ -1,9 +1,9 @@
-//! Sans-IO: the JSON of `/api/v0`, with Kubo's keys. The types of `/api/v1` are beside their routes
+//! Sans-IO: the JSON of `/api/v0`, with Kubo's keys. The types of `/api/v2` are beside their routes
 //! in [`super::rest`].
 
 pub mod dag;
 pub mod files;
-mod ls;
+pub mod ls;
 pub mod moving;
 pub mod repo;
 

@@ -8,15 +8,17 @@ use axum::{
     http::{Uri, Version, request::Parts},
 };
 
-use super::{HttpError, paths, reply};
-use crate::{
-    base::{Cid, cid, heavy},
-    config::duration,
+use ipfs_kit_base::{
+    Cid, cid,
     dag::{DagPath, cids::CidText},
-    names::{ContentPath, Names},
-    node::Node,
-    registry::is_reference,
+    heavy,
 };
+use ipfs_kit_config::duration;
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::names::{ContentPath, Names};
+use ipfs_kit_node::Node;
+
+use super::{HttpError, paths, reply};
 
 /// The longest format string. Each of its placeholders multiplies the size of the reply.
 const MAX_FORMAT_BYTES: usize = 256;
@@ -72,7 +74,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
 
 impl Params {
     /// Parses the query of `uri`. A malformed query counts as empty.
-    pub(crate) fn of(uri: &Uri, trailers: bool) -> Params {
+    pub fn of(uri: &Uri, trailers: bool) -> Params {
         Params::new(
             Query::try_from_uri(uri)
                 .map(|Query(pairs)| pairs)
@@ -134,7 +136,7 @@ impl Params {
     }
 
     /// A format string, or `default` if it is absent or empty.
-    pub(crate) fn format(&self, name: &str, default: &str) -> Result<String, HttpError> {
+    pub fn format(&self, name: &str, default: &str) -> Result<String, HttpError> {
         let format = self
             .text(name)
             .filter(|text| !text.is_empty())
@@ -148,7 +150,7 @@ impl Params {
     }
 
     /// All values of an option that may repeat.
-    pub(crate) fn texts(&self, name: &'static str) -> impl Iterator<Item = &str> {
+    pub fn texts(&self, name: &'static str) -> impl Iterator<Item = &str> {
         self.pairs
             .iter()
             .filter(move |(n, _)| n == name)
@@ -156,7 +158,7 @@ impl Params {
     }
 
     /// Appends arguments to those of the query.
-    pub fn add_args<'a>(&mut self, args: impl Iterator<Item = &'a str>) {
+    pub(crate) fn add_args<'a>(&mut self, args: impl Iterator<Item = &'a str>) {
         self.args.extend(args.map(str::to_owned));
     }
 
@@ -173,7 +175,7 @@ impl Params {
     }
 
     /// The node's name resolver. With `offline` it queries no peer.
-    pub(crate) fn names(&self, node: &Node) -> Result<Names, HttpError> {
+    pub fn names(&self, node: &Node) -> Result<Names, HttpError> {
         Ok(if self.flag("offline")?.unwrap_or(false) {
             node.name_service().local()
         } else {
@@ -210,7 +212,7 @@ impl Params {
     }
 
     /// The format of CIDs in the response (`cid-base`).
-    pub fn cid_text(&self) -> Result<CidText, HttpError> {
+    pub(crate) fn cid_text(&self) -> Result<CidText, HttpError> {
         match self.text("cid-base").filter(|t| !t.is_empty()) {
             None => Ok(CidText::default()),
             Some(base) => Ok(CidText::named(base)?),

@@ -5,13 +5,11 @@ use std::collections::HashMap;
 
 use futures::{FutureExt, future::BoxFuture};
 
+use ipfs_kit_base::{Cid, Codec, cid, dag::DagPath};
+use ipfs_kit_datasets::{files_of, is_reference};
+use ipfs_kit_node::Node;
+
 use super::{HttpError, params::Params, rpc};
-use crate::{
-    base::{Cid, Codec, cid},
-    dag::DagPath,
-    node::Node,
-    registry::{files_of, is_reference},
-};
 
 /// The path below a CID that `text` means.
 pub(super) fn resolve<'a>(

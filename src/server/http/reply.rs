@@ -14,16 +14,17 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde::Serialize;
 
+use ipfs_kit_base::heavy;
+
 use super::{HttpError, access::redact};
-use crate::base::heavy;
 
 /// The trailer with the error of a response that failed after its first bytes.
-pub const STREAM_ERROR: HeaderName = HeaderName::from_static("x-stream-error");
+pub(crate) const STREAM_ERROR: HeaderName = HeaderName::from_static("x-stream-error");
 /// The trailer with the kind of that error, as a JSON string. Kubo has none.
 pub(crate) const STREAM_ERROR_KIND: HeaderName = HeaderName::from_static("x-stream-error-kind");
 
 /// The header with the content length of a streamed response.
-pub const CONTENT_LENGTH: HeaderName = HeaderName::from_static("x-content-length");
+pub(crate) const CONTENT_LENGTH: HeaderName = HeaderName::from_static("x-content-length");
 
 /// The content type of a streamed response, which decides the headers that Kubo's clients expect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub enum StreamType {
 }
 
 /// Whether the client accepts trailers.
-pub fn takes_trailers(headers: &HeaderMap) -> bool {
+pub(crate) fn takes_trailers(headers: &HeaderMap) -> bool {
     headers.get_all(header::TE).iter().any(|v| {
         v.to_str()
             .is_ok_and(|v| v.to_ascii_lowercase().contains("trailers"))
@@ -115,7 +116,7 @@ async fn boxed_stream(
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Adds empty lines to a stream of JSON lines while it is silent; JSON parsers skip them.
-pub fn with_keep_alive<S>(items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
+pub(crate) fn with_keep_alive<S>(items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
 where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
 {
@@ -214,6 +215,3 @@ fn trailer(error: &HttpError) -> HeaderMap {
 pub fn once(bytes: Bytes) -> impl Stream<Item = Result<Bytes, HttpError>> + Send + Unpin {
     stream::iter([Ok(bytes)])
 }
-
-#[allow(deprecated)]
-pub use super::compat::{Content, alive, packed};

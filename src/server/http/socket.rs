@@ -9,7 +9,7 @@ use std::{
 
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::base::platform;
+use ipfs_kit_base::platform;
 
 /// The longest path that fits in a socket address on every system.
 const MAX_PATH_BYTES: usize = 103;
@@ -22,7 +22,7 @@ pub(super) struct ShortPath {
 
 impl ShortPath {
     /// On Linux, a long path is reached through a descriptor of its folder.
-    pub fn of(path: &Path) -> io::Result<ShortPath> {
+    pub(super) fn of(path: &Path) -> io::Result<ShortPath> {
         match (path.parent(), path.file_name()) {
             (Some(folder), Some(name)) if path.as_os_str().len() > MAX_PATH_BYTES => {
                 let folder = File::open(folder)?;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-use crate::base::Tasks;
+use ipfs_kit_base::Tasks;
 
 /// How long the rest of a body is read. A client whose upload is refused notices within this time.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,6 +13,8 @@ use std::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use ipfs_kit_base::{Block, Cid, HasKind, Kind, spawn_blocking};
+
 use super::{
     Blocks, NewBlock,
     core::{CACHED_BYTES, Core, MAX_LOOKUP_ATTEMPTS},
@@ -21,10 +23,7 @@ use super::{
     scan::read_at,
     writer::{Job, MovedRecord},
 };
-use crate::{
-    base::{Block, Cid, HasKind, Kind, spawn_blocking},
-    store::{Fault, StoreError},
-};
+use crate::{Fault, StoreError};
 
 /// Stubs that one job writes: a concurrent put waits for no more than that.
 const STUBS_PER_JOB: usize = 4096;
@@ -105,7 +104,6 @@ impl Blocks {
     }
 
     /// Whether reading the block's data costs a request to the archive.
-    #[doc(hidden)]
     pub fn is_archived(&self, cid: &Cid) -> bool {
         let key = self.key_of(cid);
         self.inner
@@ -116,13 +114,11 @@ impl Blocks {
     }
 
     /// The number and total size of the archived blocks.
-    #[doc(hidden)]
     pub fn archived(&self) -> Amount {
         self.inner.core.index().archived
     }
 
     /// The pack of an archived block.
-    #[doc(hidden)]
     pub async fn pack_of(&self, cid: &Cid) -> Result<Option<u64>, StoreError> {
         if !self.is_archived(cid) {
             return Ok(None);
@@ -192,7 +188,6 @@ impl Blocks {
 
     /// Reads a block from the disk or the archive, and verifies it against the CID with which it
     /// was put. Bypasses the caches, and does not count as a use of the block.
-    #[doc(hidden)]
     pub fn load<'a>(&'a self, cid: &'a Cid) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
         Box::pin(async move {
             let core = &self.inner.core;
@@ -227,7 +222,6 @@ impl Blocks {
 
     /// As [`Blocks::load`], but takes a block of a damaged pack from the caches; `None` if they
     /// lack it.
-    #[doc(hidden)]
     pub async fn load_or_cached(&self, cid: &Cid) -> Result<Option<NewBlock>, StoreError> {
         match self.load(cid).await {
             Err(error) if error.kind() == Kind::Corrupt => {}
@@ -245,7 +239,6 @@ impl Blocks {
     }
 
     /// Checks the archive, if there is one. A failure is only logged.
-    #[doc(hidden)]
     pub async fn check_archive(&self) {
         if let Some(archive) = self.archive()
             && let Err(error) = archive.check().await
@@ -263,13 +256,11 @@ impl Blocks {
     }
 
     /// Replaces the records of stored blocks by stubs, durably. Their pack must be durable already.
-    #[doc(hidden)]
     pub async fn replace_by_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
         self.write_stubs(stubs, false).await
     }
 
     /// As [`Blocks::replace_by_stubs`], for blocks that are not stored. They count as put.
-    #[doc(hidden)]
     pub async fn put_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
         self.inner.core.admit(0)?;
         self.write_stubs(stubs, true).await
@@ -294,7 +285,6 @@ impl Blocks {
     }
 
     /// Replaces stubs by their blocks, which count as read. Durable after [`Blocks::sync`].
-    #[doc(hidden)]
     pub async fn restore(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.inner
             .core
@@ -318,7 +308,6 @@ impl Blocks {
     /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without
     /// stubs can be deleted, even if a crash follows, provided that the caller writes no stub
     /// meanwhile. Fails if a stub may have been lost.
-    #[doc(hidden)]
     pub async fn census(&self, listed: HashSet<u64>) -> Result<Census, StoreError> {
         // A cancelled caller may have left stubs in the queue.
         self.flush().await?;
@@ -347,7 +336,6 @@ impl Blocks {
 
     /// The readable stubs of some of `packs`, sorted by offset. The batch covers as many packs as
     /// fit within [`MAX_LISTED_STUBS`], and at least one.
-    #[doc(hidden)]
     pub async fn stub_batch(
         &self,
         packs: HashSet<u64>,
@@ -378,7 +366,6 @@ impl Blocks {
     }
 
     /// The packs that readable stubs point into.
-    #[doc(hidden)]
     pub async fn packs_in_use(&self) -> Result<HashSet<u64>, StoreError> {
         let core = Arc::clone(&self.inner.core);
         let reading =

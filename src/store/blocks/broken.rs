@@ -7,11 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use ipfs_kit_base::{Block, Cid, spawn_blocking};
+
 use super::{Blocks, NewBlock, Stub, core::Core, locations::BlockKey, record};
-use crate::{
-    base::{Block, Cid, spawn_blocking},
-    store::StoreError,
-};
+use crate::StoreError;
 
 #[derive(Default)]
 pub(super) struct BrokenStubs {
@@ -52,25 +51,21 @@ impl BrokenStubs {
 
 impl Blocks {
     /// Whether the block has a stub and counts as absent.
-    #[doc(hidden)]
     pub fn is_broken(&self, cid: &Cid) -> bool {
         let index = self.inner.core.index();
         !index.broken.is_empty() && index.broken.contains(&index.key(&cid.hash().to_bytes()))
     }
 
-    #[doc(hidden)]
     pub fn has_broken(&self) -> bool {
         !self.inner.core.index().broken.is_empty()
     }
 
     /// The number of broken stubs by pack.
-    #[doc(hidden)]
     pub fn broken_packs(&self) -> BTreeMap<u64, u64> {
         self.inner.core.index().broken.counts.clone()
     }
 
     /// The links in a block's record, even if that is a broken stub.
-    #[doc(hidden)]
     pub async fn recorded_links(&self, cid: &Cid) -> Result<Vec<Cid>, StoreError> {
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
         let found = found.filter(|(record, _)| record.cid.codec() == cid.codec());
@@ -80,7 +75,6 @@ impl Blocks {
     }
 
     /// Makes all blocks of these packs count as absent. Reads every stub.
-    #[doc(hidden)]
     pub async fn mark_broken(&self, packs: HashSet<u64>) -> Result<(), StoreError> {
         if packs.is_empty() {
             return Ok(());
@@ -93,7 +87,6 @@ impl Blocks {
     }
 
     /// The reverse of [`Blocks::mark_broken`].
-    #[doc(hidden)]
     pub fn mark_intact(&self, packs: &HashSet<u64>) {
         let broken = &mut self.inner.core.index_mut().broken;
         broken.packs.retain(|_, pack| !packs.contains(pack));
@@ -102,7 +95,6 @@ impl Blocks {
 
     /// Whether the block is archived in a pack that is lost, unreachable or owned by another repo.
     /// If the pack turns out to be lost, its stubs are marked as broken.
-    #[doc(hidden)]
     pub async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
         let Some(archive) = self.archive() else {
             return Ok(false);
@@ -114,7 +106,6 @@ impl Blocks {
     }
 
     /// Stores the lost blocks that the disk cache has, and returns their number.
-    #[doc(hidden)]
     pub async fn repair_from_cache(&self) -> Result<u64, StoreError> {
         let Some(cache) = self.disk_cache() else {
             return Ok(0);

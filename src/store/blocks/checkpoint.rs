@@ -12,14 +12,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ipfs_kit_base::MAX_BLOCK_BYTES;
+
 use super::{
     record::{self, HEAD_BYTES, MAX_META_BYTES, RecordKind},
     scan::FoundRecord,
 };
-use crate::{
-    base::MAX_BLOCK_BYTES,
-    store::encoding::{salted_crc, u32_at},
-};
+use crate::encoding::{salted_crc, u32_at};
 
 /// Bytes of a chunk before its entries: magic, checksum, start and end of the covered range,
 /// length.
@@ -296,7 +295,7 @@ fn ensure_len(file: &File, len: u64) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::blocks::PackOffset;
+    use crate::blocks::PackOffset;
 
     const ENTRIES: u32 = 3 * CHUNK_ENTRIES as u32 + 5;
     const RECORD: u32 = record::RECORD_BYTES as u32 + 10;

@@ -14,6 +14,8 @@ use cid::Version;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
+use ipfs_kit_base::{Cid, Codec};
+
 use super::{
     Blocks,
     core::{ConcurrentMarkers, Core, MAX_LOOKUP_ATTEMPTS},
@@ -24,10 +26,7 @@ use super::{
     scan::{Window, read_at},
     writer::Job,
 };
-use crate::{
-    base::{Cid, Codec},
-    store::StoreError,
-};
+use crate::StoreError;
 
 /// Unreachable blocks that one job removes: a concurrent put waits for no more than that.
 pub const SLICE: usize = 512;
@@ -43,10 +42,6 @@ pub struct AddGuard {
     core: Arc<Core>,
     generation: u64,
 }
-
-// The released type is unwind-safe, which parking_lot's locks do not declare.
-impl std::panic::UnwindSafe for AddGuard {}
-impl std::panic::RefUnwindSafe for AddGuard {}
 
 impl Drop for AddGuard {
     fn drop(&mut self) {
@@ -94,7 +89,6 @@ impl Blocks {
     }
 
     /// Whether any guard of [`Blocks::adding`] is held.
-    #[doc(hidden)]
     pub fn is_adding(&self) -> bool {
         self.inner.core.generations().is_adding()
     }
@@ -134,7 +128,6 @@ impl Blocks {
 
     /// Starts a collection; an error if one is running. Blocks that are put or claimed from now on
     /// are protected.
-    #[doc(hidden)]
     pub fn collect(&self) -> Result<Collection, StoreError> {
         let core = Arc::clone(&self.inner.core);
         core.healthy()?;
@@ -172,7 +165,6 @@ impl Blocks {
 
     /// A marker for a root that is added to existing blocks during a collection; `None` if none is
     /// running, or if it has not read the roots yet. Store the root before calling this.
-    #[doc(hidden)]
     pub fn marker(&self) -> Option<Marker> {
         let core = &self.inner.core;
         let mut markers = core.markers.lock();
@@ -220,10 +212,6 @@ pub struct Marker {
     /// Whether a raw block was missing. It has no links, so the walk does not report it.
     pub lacks_leaves: bool,
 }
-
-// The released type is unwind-safe, which parking_lot's locks do not declare.
-impl std::panic::UnwindSafe for Marker {}
-impl std::panic::RefUnwindSafe for Marker {}
 
 impl Drop for Marker {
     fn drop(&mut self) {
@@ -460,10 +448,6 @@ pub struct Collection {
     young: YoungGenerations,
     marker: Marker,
 }
-
-// The released type is unwind-safe, which parking_lot's locks do not declare.
-impl std::panic::UnwindSafe for Collection {}
-impl std::panic::RefUnwindSafe for Collection {}
 
 impl Drop for Collection {
     fn drop(&mut self) {

@@ -22,7 +22,7 @@ use super::{
     scan::{self, Window},
     writer::{Job, MovedRecord, Reply},
 };
-use crate::store::{StoreError, files::sync_dir};
+use crate::{StoreError, files::sync_dir};
 
 /// Requests that may be queued; further callers wait.
 pub(super) const MAX_REQUESTS: usize = 4;

@@ -18,6 +18,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWri
 use rustix::io::Errno;
 use tokio::sync::{Notify, broadcast, mpsc};
 
+use ipfs_kit_base::{Cid, Codec, cid::Multihash, platform};
+
 use super::{
     Damage, NewBlock, SpaceRequest,
     damage_signal::DamageSignal,
@@ -29,10 +31,7 @@ use super::{
     tiering::Tiering,
     writer::KeyedBlock,
 };
-use crate::{
-    base::{Cid, Codec, cid::Multihash, platform},
-    store::{StoreError, cache::Cache, files::Lock},
-};
+use crate::{StoreError, cache::Cache, files::Lock};
 
 /// Segment files kept open for reading (LRU).
 const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(128).expect("128 is not 0");
@@ -413,7 +412,7 @@ impl Core {
                 .read_cached(&file, &mut record, u64::from(location.offset))
                 .map_err(&io)?
             {
-                let task = crate::base::spawn_blocking(move || {
+                let task = ipfs_kit_base::spawn_blocking(move || {
                     let n = read_at(&file, &mut record, u64::from(location.offset))?;
                     record.truncate(n);
                     Ok(record)

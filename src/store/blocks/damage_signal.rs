@@ -13,12 +13,12 @@ pub(super) struct DamageSignal {
 
 impl DamageSignal {
     /// Announces one loss. Its blocks must count as missing already.
-    pub fn notify_one(&self) {
+    pub(super) fn notify_one(&self) {
         self.watchers.send_replace(());
         self.waiter.notify_one();
     }
 
-    pub async fn notified(&self) {
+    pub(super) async fn notified(&self) {
         self.waiter.notified().await;
     }
 }
@@ -26,14 +26,12 @@ impl DamageSignal {
 impl Blocks {
     /// A receiver that is notified of each loss from now on. Unlike [`Blocks::found_damage`], this
     /// supports any number of callers.
-    #[doc(hidden)]
     pub fn watch_damage(&self) -> watch::Receiver<()> {
         self.inner.core.dropped.watchers.subscribe()
     }
 
     /// Whether the disk is known to have damage or the archive a problem, including those found
     /// before this start.
-    #[doc(hidden)]
     pub async fn may_lack_blocks(&self) -> bool {
         let has_problem = self
             .archive()

@@ -5,20 +5,19 @@ use std::{fs::File, io::Write, ops::Range};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{Block, Codec, Hash, fuzz::Input};
+
 use super::{
     checkpoint,
     record::{self, HEAD_BYTES, MAX_META_BYTES, RECORD_BYTES, RecordHead, RecordKind},
     scan::{self, FoundRecord},
 };
-use crate::{
-    base::{Block, Codec, Hash, fuzz::Input},
-    store::encoding::u64_at,
-};
+use crate::encoding::u64_at;
 
 const SALT: u64 = 7;
 
 /// A scan finds exactly the undamaged records.
-pub fn segment(data: &[u8]) {
+pub(crate) fn segment(data: &[u8]) {
     decode_arbitrary(data);
 
     // The salt depends on the input: with a constant one the fuzzer would learn valid checksums.
@@ -123,7 +122,7 @@ fn memory_file(bytes: &[u8]) -> File {
 
 /// Decodes a checkpoint of valid chunks with arbitrary entries, and arbitrary bytes: the covered
 /// range only grows, and lies within the file.
-pub fn checkpoint(data: &[u8]) {
+pub(crate) fn checkpoint(data: &[u8]) {
     let mut input = Input(data);
     let mut bytes = record::encode_head(SALT).to_vec();
     let mut at = HEAD_BYTES as u32;

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 use super::record::{self, MAX_RECORD_BYTES, RECORD_BYTES};
-use crate::store::encoding::u32_at;
+use crate::encoding::u32_at;
 
 /// A keyed 96-bit fingerprint of a multihash: of a hundred billion stores with a billion blocks
 /// each, one has a collision. The hash keys are random at every start, so collisions cannot be
@@ -251,8 +251,9 @@ mod tests {
 
     use proptest::prelude::*;
 
+    use ipfs_kit_base::MAX_BLOCK_BYTES;
+
     use super::{super::record::MAX_META_BYTES, *};
-    use crate::base::MAX_BLOCK_BYTES;
 
     fn location(n: u32) -> Location {
         let meta = n % (MAX_META_BYTES as u32 + 1);

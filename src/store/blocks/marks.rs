@@ -245,7 +245,7 @@ mod tests {
     /// protected, and other old blocks are not.
     #[test]
     fn blocks_of_running_additions_are_protected() {
-        let seed = crate::base::random::u64();
+        let seed = ipfs_kit_base::random::u64();
         println!("seed {seed}");
         let mut state = seed | 1;
         let mut below = |n: u64| {

@@ -13,8 +13,9 @@ use bytes::Bytes;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::{Cid, Codec, heavy};
+
 use super::{CacheStat, Fault, StoreError, files::Lock};
-use crate::base::{Cid, Codec, heavy};
 
 mod archive;
 mod broken;
@@ -57,8 +58,8 @@ use self::{
     core::Core,
     writer::{Job, KeyedBlock, MovedRecord, Reply, Writer},
 };
-pub use crate::base::LinkedBlock as NewBlock;
 pub use buckets::bucket_name;
+pub use ipfs_kit_base::LinkedBlock as NewBlock;
 
 /// Jobs that a writing thread's queue holds; further callers wait.
 const QUEUE_CAPACITY: usize = 64;
@@ -80,10 +81,8 @@ pub struct BlockStat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The segment's number.
-    #[doc(hidden)]
     pub segment: u32,
     /// Byte offset in the segment file.
-    #[doc(hidden)]
     pub offset: u64,
     /// The block's CID, if it is still known.
     pub cid: Option<Cid>,
@@ -116,9 +115,7 @@ pub struct VerifyReport {
 /// A position in a listing of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Cursor {
-    #[doc(hidden)]
     pub segment: u32,
-    #[doc(hidden)]
     pub offset: u32,
 }
 
@@ -245,7 +242,6 @@ impl Blocks {
 
     /// As [`Blocks::put`], for blocks from other peers. A long download is dropped from the page
     /// cache.
-    #[doc(hidden)]
     pub async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.inner
             .core
@@ -296,7 +292,6 @@ impl Blocks {
 
     /// As [`Blocks::put_needed`], and may use the disk's reserved space. For directory blocks that
     /// replace ones with more entries.
-    #[doc(hidden)]
     pub async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement)
             .await
@@ -483,7 +478,6 @@ impl Blocks {
 
     /// Waits until a block is found to be damaged. Supports only one caller, which is also notified
     /// of damage found between its calls.
-    #[doc(hidden)]
     pub async fn found_damage(&self) {
         self.inner.core.dropped.notified().await;
     }
@@ -501,7 +495,7 @@ impl Blocks {
         limit: usize,
     ) -> Result<(Vec<Cid>, Option<Cursor>), StoreError> {
         let core = Arc::clone(&self.inner.core);
-        let task = crate::base::spawn_blocking(move || {
+        let task = ipfs_kit_base::spawn_blocking(move || {
             visit::list(&core, from.unwrap_or_default(), limit)
         });
         task.await
@@ -510,7 +504,6 @@ impl Blocks {
     }
 
     /// The cursor from which [`Blocks::list`] returns the blocks that are put from now on.
-    #[doc(hidden)]
     pub fn end(&self) -> Cursor {
         let index = self.inner.core.index();
         let last = index.segments.last_key_value();
@@ -541,7 +534,7 @@ impl Blocks {
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
 
-        let task = crate::base::spawn_blocking(move || visit::verify(&core, &counted, &stop));
+        let task = ipfs_kit_base::spawn_blocking(move || visit::verify(&core, &counted, &stop));
         task.await
             .map_err(|_| StoreError::Closed)?
             .map_err(StoreError::io("verifying blocks"))
@@ -582,13 +575,11 @@ impl Blocks {
     }
 
     /// Stops reporting the damage at this position, after [`Blocks::forget`].
-    #[doc(hidden)]
     pub fn resolve_damage(&self, segment: u32, offset: u64) {
         self.inner.core.resolve_damage((segment, offset));
     }
 
     /// The number of blocks that were found damaged since the opening and are not repaired.
-    #[doc(hidden)]
     pub fn damaged_since_opening(&self) -> usize {
         self.inner.core.later_damage.lock().len()
     }
@@ -597,7 +588,7 @@ impl Blocks {
     /// these are known.
     pub async fn lost(&self) -> Result<Vec<Damage>, StoreError> {
         let core = Arc::clone(&self.inner.core);
-        crate::base::spawn_blocking(move || visit::lost(&core))
+        ipfs_kit_base::spawn_blocking(move || visit::lost(&core))
             .await
             .map_err(|_| StoreError::Closed)
     }
@@ -646,6 +637,3 @@ fn disk_size(new: &NewBlock) -> u64 {
 fn identity(cid: &Cid) -> Option<&[u8]> {
     (cid.hash().code() == 0).then(|| cid.hash().digest())
 }
-
-#[allow(deprecated)]
-pub use super::compat::{Adding, Keeper, Moment, Walked};

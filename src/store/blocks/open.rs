@@ -9,6 +9,8 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use ipfs_kit_base::random;
+
 use super::{
     Damage,
     checkpoint::{self, Checkpoint, LoadedCheckpoint},
@@ -19,11 +21,8 @@ use super::{
     scan::{self, FoundRecord, Window},
 };
 use crate::{
-    base::random,
-    store::{
-        StoreError,
-        files::{Lock, drop_page_cache, make_dir, sync_dir},
-    },
+    StoreError,
+    files::{Lock, drop_page_cache, make_dir, sync_dir},
 };
 
 /// Largest segment size, in bytes; offsets have 32 bits.

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
-use super::PackOffset;
-use crate::{
-    base::{Block, BlockError, Cid, MAX_BLOCK_BYTES, cid, cid::Multihash},
-    store::encoding::{salted_crc, u32_at, u64_at},
+use ipfs_kit_base::{
+    Block, BlockError, Cid, MAX_BLOCK_BYTES,
+    cid::{self, Multihash},
 };
+
+use super::PackOffset;
+use crate::encoding::{salted_crc, u32_at, u64_at};
 
 /// Bytes of a segment's head: magic, format, salt, checksum.
 pub(super) const HEAD_BYTES: usize = 8 + 4 + 8 + 4;
@@ -317,8 +319,9 @@ pub(super) fn check(
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::{Block, Codec, Hash};
+
     use super::*;
-    use crate::base::{Block, Codec, Hash};
 
     #[test]
     fn records_round_trip_and_flipped_bits_are_detected() {

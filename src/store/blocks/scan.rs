@@ -221,7 +221,7 @@ pub(super) fn resync(window: &mut Window<'_>, mut at: u64, len: u64, salt: u64) 
 
         at += found as u64;
         if let Some(head) = RecordHead::decode(window.get(at, RECORD_BYTES)?) {
-            debug_assert!(head.total() <= MAX_RECORD_BYTES);
+            assert!(head.total() <= MAX_RECORD_BYTES);
             let meta_end = RECORD_BYTES + head.meta_len as usize;
             if head.head_valid(window.get(at, meta_end)?, salt) {
                 return Ok(at);

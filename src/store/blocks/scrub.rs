@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use super::{Blocks, Cursor, VerifyReport, visit};
-use crate::store::StoreError;
+use crate::StoreError;
 
 impl Blocks {
     /// As [`Blocks::verify`], for a page of [`Blocks::list`]. The block cache is neither read nor
     /// filled.
-    #[doc(hidden)]
     pub async fn verify_page(
         &self,
         from: Cursor,
         limit: usize,
     ) -> Result<(VerifyReport, Option<Cursor>), StoreError> {
         let core = Arc::clone(&self.inner.core);
-        let task = crate::base::spawn_blocking(move || {
+        let task = ipfs_kit_base::spawn_blocking(move || {
             let (cids, next) = visit::list(&core, from, limit)?;
 
             let mut report = VerifyReport::default();

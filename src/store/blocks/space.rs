@@ -21,13 +21,11 @@ pub struct SpaceRequest {
 
 impl Blocks {
     /// The most bytes that this store can hold; `None` if it has no limit or has an archive.
-    #[doc(hidden)]
     pub fn capacity(&self) -> Option<u64> {
         self.limit().filter(|_| !self.has_archive())
     }
 
     /// The bytes that still fit within the storage limit.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> u64 {
         self.limit()
             .unwrap_or(u64::MAX)
@@ -36,27 +34,23 @@ impl Blocks {
 
     /// Keeps later additions from protecting the blocks that are stored now, if a generation can be
     /// spared for it.
-    #[doc(hidden)]
     pub fn end_generation(&self) {
         self.inner.core.generations().end_early();
     }
 
     /// The receiver of space requests. Only the first caller gets any, and is thereby the
     /// reclaimer.
-    #[doc(hidden)]
     pub fn space_requests(&self) -> mpsc::Receiver<SpaceRequest> {
         let (sender, receiver) = mpsc::channel(MAX_REQUESTS);
         self.inner.core.reclaimer.get_or_init(|| sender);
         receiver
     }
 
-    #[doc(hidden)]
     pub fn has_reclaimer(&self) -> bool {
         self.inner.core.reclaimer.get().is_some()
     }
 
     /// Waits while the reclaimer, if there is one, tries to free `bytes`.
-    #[doc(hidden)]
     pub fn request_space(&self, bytes: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let Some(reclaimer) = self.inner.core.reclaimer.get() else {

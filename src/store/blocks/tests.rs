@@ -6,8 +6,9 @@ use std::{
     os::unix::fs::FileExt,
 };
 
+use ipfs_kit_base::{Block, Codec, Hash, cid::Multihash, random};
+
 use super::*;
-use crate::base::{Block, Codec, Hash, cid::Multihash, random};
 
 pub(super) struct Random(u64);
 
@@ -137,7 +138,7 @@ fn verifying_ends_with_its_caller() {
         blocks.put(vec![block(1, 8)]).await.unwrap();
 
         let (release, gate) = oneshot::channel();
-        crate::base::spawn_blocking(move || gate.blocking_recv());
+        ipfs_kit_base::spawn_blocking(move || gate.blocking_recv());
         assert!(futures::FutureExt::now_or_never(blocks.verify_counted(counted.clone())).is_none());
         release.send(()).unwrap();
 

@@ -3,8 +3,9 @@
 
 use std::{sync::atomic::Ordering::SeqCst, thread};
 
+use ipfs_kit_base::{Block, Hash};
+
 use super::{tests::open, *};
-use crate::base::{Block, Hash};
 
 /// A DAG-PB block with this text and these links.
 fn node(text: &str, links: &[&NewBlock]) -> NewBlock {

@@ -14,11 +14,10 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
+use ipfs_kit_base::{Cid, time};
+
 use super::{Archive, Blocks, core::Core, locations::BlockKey};
-use crate::{
-    base::{Cid, time},
-    store::{DiskCache, StoreError, cache::Transit, encoding::u32_at},
-};
+use crate::{DiskCache, StoreError, cache::Transit, encoding::u32_at};
 
 /// Slots for the times of reads. Blocks share them, so that a cold block may pass for a warm one,
 /// but not the reverse.
@@ -122,7 +121,6 @@ impl Blocks {
 
     /// Attaches or detaches the archive. While one is attached, a task has to answer
     /// [`Blocks::pressure`] with [`Blocks::relieve`].
-    #[doc(hidden)]
     pub fn set_archive(&self, archive: Option<Weak<dyn Archive>>) {
         if archive.is_some() {
             self.tiering()
@@ -132,45 +130,37 @@ impl Blocks {
         *self.tiering().archive.write() = archive;
     }
 
-    #[doc(hidden)]
     pub fn archive(&self) -> Option<Arc<dyn Archive>> {
         self.tiering().archive.read().as_ref()?.upgrade()
     }
 
-    #[doc(hidden)]
     pub fn has_archive(&self) -> bool {
         self.tiering().has_archive()
     }
 
-    #[doc(hidden)]
     pub fn set_disk_cache(&self, cache: DiskCache) {
         self.tiering().cache.get_or_init(|| cache);
     }
 
-    #[doc(hidden)]
     pub fn disk_cache(&self) -> Option<&DiskCache> {
         self.tiering().cache.get()
     }
 
-    #[doc(hidden)]
     pub fn transit(&self) -> &Transit {
         &self.tiering().transit
     }
 
     /// Whether the node collects garbage automatically, so that blocks cached in the store cannot
     /// crowd out other content.
-    #[doc(hidden)]
     pub fn collects_garbage(&self) -> bool {
         self.tiering().collects_garbage.load(Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn set_collects_garbage(&self, collects: bool) {
         self.tiering().collects_garbage.store(collects, Relaxed);
     }
 
     /// As [`Blocks::size`], also for a block that only the disk cache has.
-    #[doc(hidden)]
     pub async fn served_size(&self, cid: &Cid) -> Option<u32> {
         match self.size(cid).await.ok()? {
             None => Box::pin(self.disk_cache()?.size(cid)).await,
@@ -179,7 +169,6 @@ impl Blocks {
     }
 
     /// As [`Blocks::get`], also for a block that only the disk cache has.
-    #[doc(hidden)]
     pub async fn get_served(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
         Ok(match (self.get(cid).await?, self.disk_cache()) {
             (None, Some(cache)) => Box::pin(cache.get(cid, None)).await,
@@ -187,7 +176,6 @@ impl Blocks {
         })
     }
 
-    #[doc(hidden)]
     pub fn hits(&self) -> Hits {
         let Tiering {
             disk_hits,
@@ -204,14 +192,12 @@ impl Blocks {
 
     /// Waits until a put passes the watermark. Returns the bytes of the largest put that waits for
     /// [`Blocks::relieve`], or 0.
-    #[doc(hidden)]
     pub async fn pressure(&self) -> u64 {
         self.tiering().pressure.notified().await;
         self.tiering().wanted.swap(0, Relaxed)
     }
 
     /// Lets the waiting puts try again.
-    #[doc(hidden)]
     pub fn relieve(&self, relief: Relief) {
         self.tiering().relief.send_replace(relief);
     }

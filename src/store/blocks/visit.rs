@@ -13,6 +13,8 @@ use std::{
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::{Cid, Codec, OrderBy, cid::Multihash};
+
 use super::{
     Cursor, Damage, VerifyReport, checkpoint,
     core::{Core, checkpoint_path, segment_path},
@@ -21,10 +23,7 @@ use super::{
     record::{self, HEAD_BYTES, RECORD_BYTES, RecordHead, RecordKind},
     scan::{self, Window, read_at},
 };
-use crate::{
-    base::{Cid, Codec, OrderBy, cid::Multihash},
-    store::Fault,
-};
+use crate::Fault;
 
 /// Read size when only record heads are needed, in bytes.
 const HEADS_BYTES: usize = 8 << 10;

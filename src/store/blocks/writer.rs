@@ -11,6 +11,8 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use ipfs_kit_base::{Cid, time};
+
 use super::{
     NewBlock,
     checkpoint::{Checkpoint, LoadedCheckpoint},
@@ -25,11 +27,8 @@ use super::{
     scan::FoundRecord,
 };
 use crate::{
-    base::{Cid, time},
-    store::{
-        DropBehind, StoreError,
-        files::{SpaceUse, check_free_space},
-    },
+    DropBehind, StoreError,
+    files::{SpaceUse, check_free_space},
 };
 
 /// Bytes gathered before they are written.

@@ -16,13 +16,12 @@ use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use parking_lot::{Mutex, MutexGuard};
 
+use ipfs_kit_base::{Block, Cid, LinkedBlock, spawn_blocking};
+
 use super::arc::AdaptiveCache;
 use crate::{
-    base::{Block, Cid, LinkedBlock, spawn_blocking},
-    store::{
-        blocks::Amount,
-        files::{SpaceUse, check_free_space, make_dir},
-    },
+    blocks::Amount,
+    files::{SpaceUse, check_free_space, make_dir},
 };
 
 /// A file takes whole pages of the disk.
@@ -368,8 +367,9 @@ fn weight(size: u32) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::{Codec, Hash};
+
     use super::*;
-    use crate::base::{Codec, Hash};
 
     fn block(number: u32) -> Block {
         Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec()).unwrap()

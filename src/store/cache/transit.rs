@@ -14,8 +14,9 @@ use bytes::Bytes;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 
+use ipfs_kit_base::{Cid, LinkedBlock, cid::Multihash, time};
+
 use super::OVERHEAD_BYTES;
-use crate::base::{Cid, LinkedBlock, cid::Multihash, time};
 
 /// Capacity for leaves that were fetched ahead: the windows of two prefetches.
 const UNREAD_BYTES: usize = 64 << 20;

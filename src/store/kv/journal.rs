@@ -9,15 +9,14 @@ use std::{
     path::Path,
 };
 
+use ipfs_kit_base::random;
+
 use super::Op;
 use crate::{
-    base::random,
-    store::{
-        StoreError,
-        encoding::{u32_at, u64_at},
-        files::sync_dir,
-        frames,
-    },
+    StoreError,
+    encoding::{u32_at, u64_at},
+    files::sync_dir,
+    frames,
 };
 
 /// Length of the file, in bytes.
@@ -345,8 +344,8 @@ fn decode(mut body: &[u8], ops: &mut Vec<Op>) -> Option<()> {
 /// Fuzz target: a damaged journal is refused or read up to the first bad frame, and returns only
 /// written changes, in order.
 #[cfg(any(fuzzing, test))]
-pub fn fuzz(data: &[u8]) {
-    let mut input = crate::base::fuzz::Input(data);
+pub(crate) fn fuzz(data: &[u8]) {
+    let mut input = ipfs_kit_base::fuzz::Input(data);
     let mark = JournalMark {
         salt: 9,
         next: u64::from(input.byte()),

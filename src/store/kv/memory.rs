@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Batch, Durability, Kv, KvPair, Op, is_empty_range};
-use crate::store::StoreError;
+use crate::StoreError;
 
 type Tables = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -14,9 +14,6 @@ type Tables = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
 pub struct MemoryKv {
     tables: Mutex<Tables>,
 }
-
-// The released type is unwind-safe, which parking_lot's locks do not declare.
-impl std::panic::RefUnwindSafe for MemoryKv {}
 
 impl MemoryKv {
     /// An empty store.

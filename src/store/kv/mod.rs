@@ -19,7 +19,7 @@ pub use memory::MemoryKv;
 pub use write_behind::WriteBehind;
 
 /// Longest table name, in bytes.
-pub const MAX_TABLE_BYTES: usize = 64;
+pub(crate) const MAX_TABLE_BYTES: usize = 64;
 /// Longest key, in bytes.
 pub const MAX_KEY_BYTES: usize = 4 * 1024;
 /// Longest value, in bytes.

@@ -21,7 +21,7 @@ use super::{
     journal::{self, Journal, JournalMark},
     write_behind::Buffer,
 };
-use crate::store::{
+use crate::{
     StoreError,
     files::{Lock, drop_page_cache, sync_dir},
 };

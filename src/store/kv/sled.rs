@@ -17,14 +17,13 @@ use std::{
 
 use parking_lot::RwLock;
 
-use super::{Batch, Durability, Kv, KvPair, Op, check_table, is_empty_range};
-use crate::{
-    base::{
-        retry::{self, Retry},
-        time,
-    },
-    store::{StoreError, files::Lock},
+use ipfs_kit_base::{
+    retry::{self, Retry},
+    time,
 };
+
+use super::{Batch, Durability, Kv, KvPair, Op, check_table, is_empty_range};
+use crate::{StoreError, files::Lock};
 
 /// How long a lazy commit waits for its flush.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);

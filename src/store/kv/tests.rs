@@ -407,7 +407,7 @@ fn lazy_commits_reach_the_sled_folder_while_it_is_open() {
             let file = fs::read(path.join("db")).unwrap();
             file.windows(value.len()).any(|bytes| bytes == value)
         };
-        let began = crate::base::time::now();
+        let began = ipfs_kit_base::time::now();
         while !is_written() {
             assert!(began.elapsed().as_secs() < 60, "it was never written");
             std::thread::yield_now();
@@ -456,7 +456,7 @@ fn a_sled_folder_that_cannot_be_created_acts_as_an_empty_store() {
 
 #[test]
 fn a_damaged_sled_folder_is_never_fatal() {
-    let seed = crate::base::random::u64();
+    let seed = ipfs_kit_base::random::u64();
     println!("seed {seed}");
     let mut random = seed;
     let mut next = move || {

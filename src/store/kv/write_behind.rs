@@ -15,7 +15,7 @@ use std::{
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Batch, Durability, Kv, KvPair, Op, RedbKv, is_empty_range};
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// A key in a [`Buffer`], ordered as its bytes. Most comparisons end with the inline prefix,
 /// without a cache miss.

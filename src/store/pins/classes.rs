@@ -14,14 +14,13 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, Codec, cbor, random, spawn_blocking, time};
+
 use super::{
     HOLDS, Owner, PinKind, PinRecord, Pins, damaged, group_commit::Transaction, hold_key, read_cid,
     record_in,
 };
-use crate::{
-    base::{Cid, Codec, cbor, random, spawn_blocking, time},
-    store::StoreError,
-};
+use crate::StoreError;
 
 /// Maximum number of rows in one commit or page, and of rows that wait for a commit.
 const BATCH_ROWS: usize = 4_096;
@@ -197,13 +196,11 @@ impl RootPages {
 impl Pins {
     /// Lists a stored root; a spare one as [`SpareReason::Released`]. Durable after
     /// [`Pins::save_lists`], which a daemon calls every second.
-    #[doc(hidden)]
     pub async fn list_root(&self, class: BlockClass, root: Cid) -> Result<(), StoreError> {
         self.queue_row(class, ListedRoot::new(root)).await
     }
 
     /// As [`Pins::list_root`], for a spare root.
-    #[doc(hidden)]
     pub async fn list_spare(&self, root: Cid, reason: SpareReason) -> Result<(), StoreError> {
         let mut row = ListedRoot::new(root);
         match reason {
@@ -247,7 +244,6 @@ impl Pins {
     /// Durably lists a root as spare before its block is stored: after a crash, an unlisted block
     /// would be the user's, with all that it links to. The caller lists it again afterwards, as
     /// rows without a block are pruned.
-    #[doc(hidden)]
     pub async fn list_spare_ahead(&self, root: Cid) -> Result<(), StoreError> {
         if self.is_saved(BlockClass::Spare, &root)? {
             return Ok(());
@@ -258,7 +254,6 @@ impl Pins {
     }
 
     /// Unlists a root that the cluster now holds here. Its release lists it again.
-    #[doc(hidden)]
     pub fn unlist_copy(&self, root: Cid) -> Result<(), StoreError> {
         // The row of a pinned upload tells `unpin` that it was given to the cluster.
         if self.get(&root)?.is_none() {
@@ -268,30 +263,25 @@ impl Pins {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn has_unsaved_lists(&self) -> bool {
         !self.lists.pending().is_empty()
     }
 
-    #[doc(hidden)]
     pub async fn save_lists(&self) -> Result<(), StoreError> {
         self.change_lists(|_| Ok(())).await
     }
 
     /// A number that rises whenever more blocks may have become spare.
-    #[doc(hidden)]
     pub fn releases(&self) -> u64 {
         self.lists.releases.load(Ordering::Relaxed)
     }
 
     /// Raises [`Pins::releases`].
-    #[doc(hidden)]
     pub fn note_release(&self) {
         self.lists.releases.fetch_add(1, Ordering::Relaxed);
     }
 
     /// A number that rises whenever a pin, a stored hold or a user's root ends.
-    #[doc(hidden)]
     pub fn ended_holds(&self) -> u64 {
         self.lists.ended_holds.load(Ordering::Relaxed)
     }
@@ -301,13 +291,11 @@ impl Pins {
     }
 
     /// Whether the list of `class` has a saved row of `root`.
-    #[doc(hidden)]
     pub fn is_saved(&self, class: BlockClass, root: &Cid) -> Result<bool, StoreError> {
         Ok(self.state.get(class.table(), &root.to_bytes())?.is_some())
     }
 
     /// Why `root` is spare, by its pending or saved row; `None` if it has none.
-    #[doc(hidden)]
     pub fn spare_reason(&self, root: &Cid) -> Result<Option<SpareReason>, StoreError> {
         let class = BlockClass::Spare;
         if let Some(pending) = self.lists.pending().get(&(class, *root)) {
@@ -319,19 +307,16 @@ impl Pins {
     }
 
     /// Whether this node follows a cluster, or has released anything since its start.
-    #[doc(hidden)]
     pub fn may_reclaim(&self) -> Result<bool, StoreError> {
         Ok(self.releases() > 0 || self.history()?.is_some())
     }
 
     /// The listed roots of a class.
-    #[doc(hidden)]
     pub fn roots(&self, class: BlockClass) -> RootPages {
         RootPages::new(self, class.table())
     }
 
     /// Removes these rows, except those that have changed since they were read.
-    #[doc(hidden)]
     pub async fn unlist(&self, class: BlockClass, rows: &[ListedRoot]) -> Result<(), StoreError> {
         let table = class.table();
         self.change_unchanged(table, rows, move |tx, root| {
@@ -346,7 +331,6 @@ impl Pins {
     }
 
     /// Ends the holds of `owner`, and lists their roots as spare in the same commit.
-    #[doc(hidden)]
     pub async fn release_and_reclaim(&self, owner: &Owner) -> Result<(), StoreError> {
         let from = hold_key(&owner.key(), b"");
         let to = [owner.key().as_bytes(), &[1]].concat();
@@ -372,7 +356,6 @@ impl Pins {
     }
 
     /// Makes the user's uploads spare, as the cluster keeps them below another root.
-    #[doc(hidden)]
     pub async fn hand_over(&self, roots: Vec<Cid>) -> Result<(), StoreError> {
         self.change_lists(move |tx| {
             roots.into_iter().for_each(|root| hand_over_in(tx, root));

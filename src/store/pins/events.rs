@@ -2,8 +2,9 @@
 
 use tokio::sync::broadcast;
 
+use ipfs_kit_base::Cid;
+
 use super::{HOLDS, OwnerKind, PINS, Pin, Pins, decode_pin, read_cid};
-use crate::base::Cid;
 
 /// Events that a subscriber may lag behind.
 const EVENT_BACKLOG: usize = 4_096;
@@ -40,7 +41,6 @@ impl PinEvent {
 }
 
 impl Pins {
-    #[doc(hidden)]
     pub fn subscribe(&self) -> broadcast::Receiver<PinEvent> {
         self.group
             .events

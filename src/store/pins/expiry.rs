@@ -2,8 +2,10 @@
 
 use std::ops::Bound;
 
+use ipfs_kit_base::time;
+
 use super::{PINS, Pins, classes, read_cid, record_in};
-use crate::{base::time, store::StoreError};
+use crate::StoreError;
 
 /// The index of expiring pins. A key is the time in milliseconds, big-endian, and the CID. The pin
 /// itself has the time that counts, as it may have been renewed.
@@ -23,7 +25,7 @@ pub(super) struct ExpiryClock {
 }
 
 impl ExpiryClock {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let booted_ms = time::unix_ms().saturating_sub(uptime_ms());
         ExpiryClock { booted_ms }
     }
@@ -43,7 +45,6 @@ pub(super) fn expiry_key(expires_ms: u64, cid: &[u8]) -> Vec<u8> {
 
 impl Pins {
     /// Unpins the roots whose pins have expired.
-    #[doc(hidden)]
     pub async fn remove_expired(&self) -> Result<(), StoreError> {
         let now_ms = self.clock.now_ms();
         let end = expiry_key(now_ms, b"");

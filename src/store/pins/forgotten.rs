@@ -4,11 +4,10 @@
 //! that anyone has removed it. So all content of the former log is listed as [`BlockClass::Held`],
 //! until the new log pins it or the operator releases it. Start with [`Pins::adopt_history`].
 
+use ipfs_kit_base::{Cid, spawn_blocking};
+
 use super::{BlockClass, ListedRoot, OwnerKind, Pins, SpareReason, classes::put_spare, damaged};
-use crate::{
-    base::{Cid, spawn_blocking},
-    store::StoreError,
-};
+use crate::StoreError;
 
 /// The table with the name of the cluster's log.
 const HISTORY_TABLE: &str = "root_lists";
@@ -17,7 +16,6 @@ const HISTORY_KEY: &[u8] = b"history";
 impl Pins {
     /// The name of the cluster's log under which this node got its content; `None` outside a
     /// cluster.
-    #[doc(hidden)]
     pub fn history(&self) -> Result<Option<String>, StoreError> {
         let stored = self.state.get(HISTORY_TABLE, HISTORY_KEY)?;
         stored
@@ -27,7 +25,6 @@ impl Pins {
 
     /// Stores the name of the cluster's log, and holds the cluster's content if that name has
     /// changed. The name is written last, so that a crash repeats the work.
-    #[doc(hidden)]
     pub async fn adopt_history(
         &self,
         history: Option<String>,
@@ -78,7 +75,6 @@ impl Pins {
     }
 
     /// Makes those of `roots` spare that are forgotten, with a new grace time.
-    #[doc(hidden)]
     pub async fn release_forgotten(&self, roots: Vec<Cid>) -> Result<(), StoreError> {
         let table = BlockClass::Held.table();
         let mut forgotten = Vec::new();

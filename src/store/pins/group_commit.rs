@@ -14,11 +14,10 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, broadcast, oneshot},
 };
 
+use ipfs_kit_base::time;
+
 use super::PinEvent;
-use crate::{
-    base::time,
-    store::{Batch, Durability, Kv, StoreError},
-};
+use crate::{Batch, Durability, Kv, StoreError};
 
 /// Changes that may be queued; further callers wait.
 const MAX_WAITING: usize = 4096;
@@ -214,7 +213,7 @@ impl GroupCommit {
             };
             if has_more {
                 let group = Arc::clone(self);
-                crate::base::spawn_blocking(move || while group.commit_group(false) {});
+                ipfs_kit_base::spawn_blocking(move || while group.commit_group(false) {});
             }
         }
         wait.await.map_err(|_| StoreError::Closed)?

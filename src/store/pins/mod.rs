@@ -6,6 +6,7 @@ mod expiry;
 mod forgotten;
 mod group_commit;
 mod owner;
+mod published;
 mod temporary;
 #[cfg(test)]
 mod tests;
@@ -16,9 +17,12 @@ use std::{ops::Bound, sync::Arc};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, cbor, cid};
+
 pub use self::classes::{BlockClass, ListedRoot, RootPages, SpareReason};
 pub use self::events::PinEvent;
 pub use self::owner::{Hold, Owner, OwnerKind, same_root};
+pub use self::published::JOB_RESULT_PREFIX;
 pub use self::temporary::TemporaryPin;
 pub use self::uploads::Upload;
 use self::{
@@ -26,7 +30,6 @@ use self::{
     temporary::TemporaryPins,
 };
 use super::{Kv, StoreError};
-use crate::base::{Cid, cbor, cid};
 
 /// Scope of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -104,7 +107,6 @@ impl PinRecord {
 }
 
 /// When a pin ends, and what becomes of its content then.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PinTerms {
     /// Whether the content may be the cluster's. After such a pin it has the [class](BlockClass)
@@ -149,7 +151,6 @@ impl Pins {
     }
 
     /// As [`Pins::add`]. An expiring pin does not rename or shorten one that exists.
-    #[doc(hidden)]
     pub async fn add_on_terms(
         &self,
         cid: &Cid,
@@ -254,7 +255,6 @@ impl Pins {
     }
 
     /// As [`Pins::update`]; see [`PinTerms::is_borrowed`].
-    #[doc(hidden)]
     pub async fn update_borrowing(
         &self,
         from: &Cid,
@@ -320,7 +320,6 @@ impl Pins {
     }
 
     /// Whether `cid` has a pin that [is borrowed](PinTerms::is_borrowed).
-    #[doc(hidden)]
     pub fn is_borrowed(&self, cid: &Cid) -> Result<bool, StoreError> {
         let Some(bytes) = self.state.get(PINS, &cid.to_bytes())? else {
             return Ok(false);
@@ -345,13 +344,11 @@ impl Pins {
     }
 
     /// Stores a hold on a DAG whose blocks are durable.
-    #[doc(hidden)]
     pub async fn hold_for(&self, owner: &Owner, cid: &Cid) -> Result<(), StoreError> {
         self.hold_instead(owner, cid, None).await
     }
 
     /// As [`Pins::hold_for`]; the same commit removes all holds of `former`, another owner.
-    #[doc(hidden)]
     pub async fn hold_instead(
         &self,
         owner: &Owner,
@@ -387,7 +384,6 @@ impl Pins {
     }
 
     /// Whether `owner` holds `cid`.
-    #[doc(hidden)]
     pub fn is_held(&self, owner: &Owner, cid: &Cid) -> Result<bool, StoreError> {
         Ok(self
             .state
@@ -401,7 +397,6 @@ impl Pins {
     }
 
     /// As [`Pins::release`].
-    #[doc(hidden)]
     pub async fn release_for(&self, owner: &Owner) -> Result<(), StoreError> {
         let owner = owner.key();
         self.group.change(move |tx| release_in(tx, &owner)).await?;
@@ -410,7 +405,6 @@ impl Pins {
     }
 
     /// Replaces the holds of a kind by recursive pins. An existing pin keeps its name.
-    #[doc(hidden)]
     pub async fn pin_holds(&self, kind: OwnerKind) -> Result<(), StoreError> {
         /// Number of changes that share a sync.
         const BATCH: usize = 256;
@@ -440,21 +434,19 @@ impl Pins {
     }
 
     /// The stored holds of a kind that has a prefix, ordered by owner.
-    #[doc(hidden)]
     pub fn holds_of(&self, kind: OwnerKind) -> Result<Vec<Hold>, StoreError> {
         self.holds_after(Some(kind), None, usize::MAX)
     }
 
     /// At most `limit` stored holds that follow `after`, of one kind or of all. Users' pins are not
     /// included.
-    #[doc(hidden)]
     pub fn holds_after(
         &self,
         kind: Option<OwnerKind>,
         after: Option<&Hold>,
         limit: usize,
     ) -> Result<Vec<Hold>, StoreError> {
-        debug_assert!(kind.is_none_or(|kind| !kind.prefix().is_empty()));
+        assert!(kind.is_none_or(|kind| !kind.prefix().is_empty()));
         let after = after.map(|hold| hold_key(&hold.owner.key(), &hold.root.to_bytes()));
         let rows = self.hold_rows(kind.map_or("", OwnerKind::prefix), after, limit)?;
         Ok(rows
@@ -572,6 +564,3 @@ pub(crate) fn fuzz(row: &[u8]) {
         found
     );
 }
-
-#[allow(deprecated)]
-pub use super::compat::UnderWay;

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use super::{Pin, PinKind};
-use crate::base::Cid;
+use ipfs_kit_base::Cid;
+
+use super::{Pin, PinKind, published::CLUSTER_PIN_NAME};
 
 /// The reasons for which a node keeps content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,6 +16,8 @@ pub enum OwnerKind {
     /// A version of a dataset or model: on a standalone node, or on the member that pushed it until
     /// the cluster has its copies.
     Version,
+    /// The input of a task that this node has submitted, until the task ends.
+    TaskInput,
     /// The output of an attempt that the cluster has not accepted yet, by task and fence.
     Attempt,
     /// The accepted output of a task, by task and fence.
@@ -40,6 +43,7 @@ impl OwnerKind {
     const PREFIXED: &[OwnerKind] = &[
         OwnerKind::Request,
         OwnerKind::Version,
+        OwnerKind::TaskInput,
         OwnerKind::Attempt,
         OwnerKind::TaskResult,
         OwnerKind::LocalResult,
@@ -54,6 +58,7 @@ impl OwnerKind {
             OwnerKind::Request => "pinning:",
             // Users of the library may have stored plainer prefixes, such as `version:`.
             OwnerKind::Version => "registry-version:",
+            OwnerKind::TaskInput => "task-input:",
             OwnerKind::Attempt => "task:",
             OwnerKind::TaskResult => "cluster:",
             OwnerKind::LocalResult => "here:",
@@ -70,6 +75,7 @@ impl OwnerKind {
             OwnerKind::Pin => "pin",
             OwnerKind::Request => "pinning_request",
             OwnerKind::Version => "version",
+            OwnerKind::TaskInput => "task_input",
             OwnerKind::Attempt => "task_attempt",
             OwnerKind::TaskResult => "task_result",
             OwnerKind::LocalResult => "local_task_result",
@@ -86,7 +92,11 @@ impl OwnerKind {
     pub fn is_complete(self) -> bool {
         !matches!(
             self,
-            OwnerKind::Upload | OwnerKind::Recovery | OwnerKind::Files | OwnerKind::Operation
+            OwnerKind::TaskInput
+                | OwnerKind::Upload
+                | OwnerKind::Recovery
+                | OwnerKind::Files
+                | OwnerKind::Operation
         )
     }
 
@@ -108,7 +118,10 @@ impl OwnerKind {
     pub fn is_transient(self) -> bool {
         matches!(
             self,
-            OwnerKind::Attempt | OwnerKind::LocalResult | OwnerKind::Operation
+            OwnerKind::TaskInput
+                | OwnerKind::Attempt
+                | OwnerKind::LocalResult
+                | OwnerKind::Operation
         )
     }
 }
@@ -152,7 +165,7 @@ impl Owner {
     /// in a tier's list of pins, and after the node has left its cluster.
     pub fn pin_name(&self) -> Option<String> {
         let name = match self.kind {
-            OwnerKind::ClusterCopy | OwnerKind::TaskResult => "cluster",
+            OwnerKind::ClusterCopy | OwnerKind::TaskResult => CLUSTER_PIN_NAME,
             OwnerKind::Request => "pinning",
             OwnerKind::Files => "files",
             _ => &self.name,

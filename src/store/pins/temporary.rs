@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::base::Cid;
+use ipfs_kit_base::Cid;
 
 /// Temporarily pinned CIDs, each with its number of guards.
 #[derive(Default)]
@@ -33,10 +33,6 @@ pub struct TemporaryPin {
     roots: Arc<TemporaryPins>,
     cid: Cid,
 }
-
-// The released type is unwind-safe, which parking_lot's locks do not declare.
-impl std::panic::UnwindSafe for TemporaryPin {}
-impl std::panic::RefUnwindSafe for TemporaryPin {}
 
 impl Drop for TemporaryPin {
     fn drop(&mut self) {

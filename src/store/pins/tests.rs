@@ -4,11 +4,10 @@ use std::{sync::mpsc::Receiver, thread::ThreadId, time::Duration};
 
 use parking_lot::Mutex;
 
+use ipfs_kit_base::{Block, Codec, Hash, Tasks};
+
 use super::*;
-use crate::{
-    base::{Block, Codec, Hash, Tasks},
-    store::MemoryKv,
-};
+use crate::MemoryKv;
 
 fn cid(n: u8) -> Cid {
     *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
@@ -117,19 +116,15 @@ impl<F: Fn(usize) -> Result<(), StoreError> + Send + Sync + 'static> Kv for Gate
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<crate::store::KvPair>, StoreError> {
+    ) -> Result<Vec<crate::KvPair>, StoreError> {
         self.inner.scan(table, from, to, limit)
     }
 
-    fn last(&self, table: &str) -> Result<Option<crate::store::KvPair>, StoreError> {
+    fn last(&self, table: &str) -> Result<Option<crate::KvPair>, StoreError> {
         self.inner.last(table)
     }
 
-    fn commit(
-        &self,
-        batch: crate::store::Batch,
-        durability: crate::store::Durability,
-    ) -> Result<(), StoreError> {
+    fn commit(&self, batch: crate::Batch, durability: crate::Durability) -> Result<(), StoreError> {
         (self.pass)(batch.len())?;
         self.inner.commit(batch, durability)
     }
@@ -531,7 +526,7 @@ async fn the_lists_and_pins_of_a_release_keep_their_classes() {
         ("released_roots", "leftover"),
         ("uploads", "proposed"),
     ];
-    let mut batch = crate::store::Batch::new();
+    let mut batch = crate::Batch::new();
     for (number, (table, state)) in (0..).zip(rows) {
         let row = ReleasedRow {
             root: cid(number),
@@ -544,7 +539,7 @@ async fn the_lists_and_pins_of_a_release_keep_their_classes() {
     let pin = std::collections::BTreeMap::from([("kind", "recursive")]);
     batch.put(PINS, cid(9).to_bytes(), cbor::to_vec(&pin));
     let pins = pins();
-    let durability = crate::store::Durability::Immediate;
+    let durability = crate::Durability::Immediate;
     pins.state.commit(batch, durability).unwrap();
 
     assert_eq!(listed(&pins, BlockClass::User).await[0].root, cid(0));
@@ -569,7 +564,7 @@ async fn a_pin_expires_unless_it_was_renewed_or_made_for_good() {
         expires_ms,
     };
     let times = [
-        [Some(1), Some(crate::base::time::unix_ms() - 1)],
+        [Some(1), Some(ipfs_kit_base::time::unix_ms() - 1)],
         [Some(1), Some(u64::MAX)],
         [Some(1), None],
         [None, Some(1)],

@@ -3,12 +3,14 @@
 
 use std::ops::Bound;
 
+use ipfs_kit_base::Cid;
+
 use super::{
     BlockClass, HOLDS, ListedRoot, Owner, OwnerKind, Pins, RootPages,
     classes::{StoredState, hand_over_in, put},
     hold_key,
 };
-use crate::{base::Cid, store::StoreError};
+use crate::StoreError;
 
 const UPLOADS: &str = "uploads";
 
@@ -34,7 +36,6 @@ impl Upload {
 
 impl Pins {
     /// Holds roots whose pins are about to be proposed. The caller has guards on them.
-    #[doc(hidden)]
     pub async fn hold_uploads(&self, roots: &[Cid]) -> Result<Vec<Upload>, StoreError> {
         let mut uploads = Vec::new();
         for root in roots {
@@ -54,7 +55,6 @@ impl Pins {
     }
 
     /// All uploads.
-    #[doc(hidden)]
     pub async fn uploads(&self) -> Result<Vec<Upload>, StoreError> {
         let mut uploads = Vec::new();
         let first = self
@@ -72,7 +72,6 @@ impl Pins {
     }
 
     /// Records that the cluster has the pins of these uploads. From now on they are not the user's.
-    #[doc(hidden)]
     pub async fn confirm_uploads(&self, uploads: &[Upload]) -> Result<(), StoreError> {
         let rows: Vec<_> = uploads.iter().map(|upload| upload.0).collect();
         self.change_unchanged(UPLOADS, &rows, |tx, root| {
@@ -83,7 +82,6 @@ impl Pins {
     }
 
     /// Ends the holds of uploads. A confirmed one becomes spare; any other keeps its class.
-    #[doc(hidden)]
     pub async fn release_uploads(&self, uploads: &[Upload]) -> Result<(), StoreError> {
         if uploads.is_empty() {
             return Ok(());

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::store::{
+use crate::{
     encoding::{u32_at, u64_at},
     frames,
 };

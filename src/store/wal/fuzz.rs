@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 
+use ipfs_kit_base::fuzz::Input;
+
 use super::{
     frame::{self, FRAME_HEAD_BYTES, FrameBuilder, HEAD_BYTES, RecordKind, SegmentHead},
     replay::Replay,
 };
-use crate::base::fuzz::Input;
 
 /// Replays two segments of arbitrary records with some bytes overwritten: every entry that is found
 /// can be read.
-pub fn wal(data: &[u8]) {
+pub(crate) fn wal(data: &[u8]) {
     let _ = Replay::default().segment(1, data);
 
     let mut input = Input(data);

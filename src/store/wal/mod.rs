@@ -75,7 +75,7 @@ pub struct Wal {
 }
 
 /// A handle that shows whether a log is still open, without keeping it open.
-pub struct WeakWal(Weak<Inner>);
+pub(crate) struct WeakWal(Weak<Inner>);
 
 impl WeakWal {
     pub(crate) fn is_open(&self) -> bool {
@@ -227,7 +227,7 @@ impl Wal {
             return Ok(plan.recent);
         }
 
-        let task = crate::base::spawn_blocking(move || plan.read());
+        let task = ipfs_kit_base::spawn_blocking(move || plan.read());
         task.await.map_err(io::Error::other)?
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::frame::{
     self, FRAME_HEAD_BYTES, HEAD_BYTES, RECORD_HEAD_BYTES, Record, RecordKind, SegmentHead,
 };
-use crate::store::frames;
+use crate::frames;
 
 /// Location of an entry's record. Segment 0 means that it is not written yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,8 +9,10 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use ipfs_kit_base::random;
+
 use super::frame::{HEAD_BYTES, SegmentHead};
-use crate::{base::random, store::files::sync_dir};
+use crate::files::sync_dir;
 
 /// The segment that is appended to.
 pub(super) struct ActiveSegment {

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::mpsc};
 
+use ipfs_kit_base::random;
+
 use super::*;
-use crate::base::random;
 
 struct Random(u64);
 

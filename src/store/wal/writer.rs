@@ -17,7 +17,7 @@ use super::{
     segments::{self, ActiveSegment, Spare},
     state::{QueuedWrite, Shared, WrittenEntry},
 };
-use crate::store::{
+use crate::{
     StoreError,
     files::{drop_page_cache, make_dir},
 };

@@ -79,7 +79,7 @@ upgrades() {
   local before
   before=$(systemctl show -P MainPID ipfs-kit)
   mkdir /etc/systemd/system/ipfs-kit.service.d
-  printf '[Service]\nEnvironment=IPFS_KIT_LOGGING_LEVEL=debug\n' >/etc/systemd/system/ipfs-kit.service.d/typo.conf
+  printf '[Service]\nEnvironment=IPFS_KIT_COLOUR=red\n' >/etc/systemd/system/ipfs-kit.service.d/typo.conf
 
   dpkg -i /mnt/next.deb
   systemctl is-active ipfs-kit
@@ -88,8 +88,8 @@ upgrades() {
 
 warns_of_a_variable() {
   journalctl --sync
-  expect 0 "did you mean IPFS_KIT_LOG?" journalctl -u ipfs-kit -o cat -g variable
-  expect 0 "did you mean IPFS_KIT_LOG?" sudo ipfs-kit config check
+  expect 0 "unknown variable IPFS_KIT_COLOUR" journalctl -u ipfs-kit -o cat -g variable
+  expect 0 "unknown variable IPFS_KIT_COLOUR" sudo ipfs-kit config check
 }
 
 keeps_content() {

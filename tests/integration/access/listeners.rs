@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write, os::unix::fs::PermissionsExt};
 
-use ipfs_kit::{Client, http::ClientError};
+use ipfs_kit_client::{Client, ClientError};
 
 use super::{REQUIRED, begin, call, expect, local, remote, start, token, try_start};
 use crate::common::{FORM, form, http, until};

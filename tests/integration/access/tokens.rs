@@ -299,8 +299,8 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
         .collect();
 
     let expected = json!([
-        [null, "socket", "/api/v1/auth/tokens", {"name": "write", "scopes": ["write"]}, 200],
-        [null, "socket", "/api/v1/auth/tokens", {"name": "admin", "scopes": ["admin"]}, 200],
+        [null, "socket", "/api/v2/auth/tokens", {"name": "write", "scopes": ["write"]}, 200],
+        [null, "socket", "/api/v2/auth/tokens", {"name": "admin", "scopes": ["admin"]}, 200],
         ["write", "127.0.0.1", "/api/v0/files/mkdir", {"arg": ["/a\nb"]}, 200],
         ["write", "127.0.0.1", "/api/v0/repo/gc", {}, 403],
         ["write", "127.0.0.1", "/api/v0/pin/rm", {"arg": ["[secret]"]}, 500],

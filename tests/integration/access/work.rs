@@ -220,8 +220,10 @@ fn a_job_needs_the_scopes_of_all_its_stages() {
     };
     assert_eq!([shows_line(&admin), shows_line(&tasks)], [true, false]);
 
+    // Without `write`, a token could not retry another caller's job at all.
+    let writer = local(&master.repo, "auth create writer --scope tasks,write").unwrap();
     for route in ["POST /api/v2/jobs/retry", "GET /api/v2/jobs/logs"] {
-        assert_needs("read", &master, &tasks, &format!("{route}?id={job}"), "");
+        assert_needs("read", &master, &writer, &format!("{route}?id={job}"), "");
     }
 }
 

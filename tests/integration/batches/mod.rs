@@ -5,12 +5,11 @@ mod wire;
 
 use std::{collections::BTreeSet, fs};
 
-use ipfs_kit::{
-    base::{cbor, time},
-    cluster::{ClusterId, Receipt, state::FEATURE_LEVEL},
-    http::Client,
-};
 use serde_json::{Value, json};
+
+use ipfs_kit_base::{cbor, time};
+use ipfs_kit_client::Client;
+use ipfs_kit_cluster::{ClusterId, Receipt, state::FEATURE_LEVEL};
 
 use crate::common::{Cluster, Daemon, JSON, eventually, http, retry_loudly, until};
 

@@ -5,8 +5,9 @@ use std::{
     net::TcpStream,
 };
 
-use ipfs_kit::http::Client;
 use serde_json::{Value, json};
+
+use ipfs_kit_client::Client;
 
 use super::{cluster, noops, stuck, submit};
 use crate::common::{Daemon, JSON, http, http_json, text_at};

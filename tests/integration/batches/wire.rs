@@ -4,20 +4,19 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use ciborium::{Value, cbor};
-use ipfs_kit::{
-    base::{self, Keypair, PeerId, Role, Tasks, frame, random, time},
-    cluster::{
-        Certificate, ReceiptBody, TaskId, TaskSpec, Token,
-        model::SignedSpec,
-        rpc::{self, Call, JoinRequest, RpcRequest, RpcResponse},
-        state::FEATURE_LEVEL,
-        tasks::topics::{Payload, read_receipts, read_specs},
-    },
-    net::{Class, Incoming, MemoryDhtStore, Net, NetOptions},
-};
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use tokio::{sync::mpsc::Receiver, time::timeout};
+
+use ipfs_kit_base::{Keypair, PeerId, Role, Tasks, frame, random, time};
+use ipfs_kit_cluster::{
+    Certificate, ReceiptBody, TaskId, TaskSpec, Token,
+    model::SignedSpec,
+    rpc::{self, Call, JoinRequest, RpcRequest, RpcResponse},
+    state::FEATURE_LEVEL,
+};
+use ipfs_kit_net::{Class, Incoming, MemoryDhtStore, Net, NetOptions};
+use ipfs_kit_tasks::topics::{Payload, read_receipts, read_specs};
 
 use super::{PROOF_TAG, cluster};
 use crate::common::Daemon;
@@ -61,7 +60,7 @@ impl Author {
         };
         let (_, mut stream) = net
             .streams()
-            .open(master, &[rpc::PROTOCOL], Class::Control)
+            .open(master, &[rpc::CLIENT_PROTOCOL], Class::Control)
             .await
             .unwrap();
         frame::write(
@@ -127,7 +126,7 @@ impl Author {
             "certificate" => certificate,
             "signature" => Value::Bytes(signature),
         });
-        base::cbor::to_vec(
+        ipfs_kit_base::cbor::to_vec(
             &cbor!({"v" => 2, "salt" => random::u64(), "batch" => batch.unwrap()}).unwrap(),
         )
     }
@@ -193,11 +192,11 @@ fn root_message(mut level: Vec<Vec<u8>>) -> Vec<u8> {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> T {
-    base::cbor::from_slice(bytes, 1 << 20).unwrap()
+    ipfs_kit_base::cbor::from_slice(bytes, 1 << 20).unwrap()
 }
 
 fn to_value(value: &impl serde::Serialize) -> Value {
-    decode(&base::cbor::to_vec(value))
+    decode(&ipfs_kit_base::cbor::to_vec(value))
 }
 
 /// Decodes the field at a dotted path.
@@ -208,7 +207,7 @@ fn field<T: DeserializeOwned>(mut value: &Value, path: &str) -> T {
             .and_then(|map| map.iter().find(|(key, _)| key.as_text() == Some(name)));
         value = &entry.unwrap_or_else(|| panic!("no {name} in {value:?}")).1;
     }
-    decode(&base::cbor::to_vec(value))
+    decode(&ipfs_kit_base::cbor::to_vec(value))
 }
 
 /// The bodies of a batch of receipts, whose signature is checked.
@@ -218,7 +217,7 @@ fn receipts(batch: &Value) -> Vec<ReceiptBody> {
         Sha256::digest(
             [
                 &b"ipfs-kit task receipt v1\0"[..],
-                &base::cbor::to_vec(body),
+                &ipfs_kit_base::cbor::to_vec(body),
             ]
             .concat(),
         )

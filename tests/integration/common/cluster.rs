@@ -14,6 +14,13 @@ impl Daemon {
         master
     }
 
+    /// As [`Daemon::found`], for a cluster that serves outsiders.
+    pub fn found_public(repo: &Path, start: &Start) -> Daemon {
+        let master = Daemon::start(repo, start);
+        master.json(&["cluster", "init", "--public"]);
+        master
+    }
+
     /// Creates a token with which a node joins this master's cluster.
     pub fn join_token(&self, role: &str) -> String {
         let created = self.json(&["cluster", "token", "create", "--role", role]);
@@ -70,6 +77,11 @@ impl Cluster {
     /// Starts the cluster; returns when every master is a voter and every worker is alive.
     pub fn start(masters: usize, workers: usize) -> Cluster {
         Self::start_with(masters, workers, &["cluster", "init"])
+    }
+
+    /// As [`Cluster::start`], for a cluster that serves outsiders.
+    pub fn start_public(masters: usize, workers: usize) -> Cluster {
+        Self::start_with(masters, workers, &["cluster", "init", "--public"])
     }
 
     /// As [`Cluster::start`], for a test that expects no election: the masters wait for seconds

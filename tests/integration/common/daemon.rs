@@ -8,8 +8,9 @@ use std::{
     time::Duration,
 };
 
-use ipfs_kit::base::time;
 use serde_json::Value;
+
+use ipfs_kit_base::time;
 
 use super::{WAIT_TIMEOUT, binary, binary_path, program, run_on};
 

@@ -6,6 +6,11 @@ pub use test_support::loudly;
 /// The system's Python, which is visible inside the sandbox.
 pub const PYTHON: &str = "/usr/bin/python3";
 
+/// The binary of an earlier release.
+pub fn released_binary() -> String {
+    std::env::var("IPFS_KIT_RELEASED").expect("IPFS_KIT_RELEASED names a release's binary")
+}
+
 /// Whether [`PYTHON`] exists; prints a notice if not.
 pub fn has_python() -> bool {
     let exists = std::fs::exists(PYTHON).unwrap();

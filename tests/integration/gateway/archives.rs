@@ -2,8 +2,8 @@
 
 use std::{fs, process::Command};
 
-use ipfs_kit::{
-    base::{Block, Codec, Hash},
+use ipfs_kit_base::{
+    Block, Codec, Hash,
     dag::{
         car::{self, CarReader, Item},
         pb::{PbLink, PbNode},

@@ -126,6 +126,10 @@ fn a_site_keeps_its_last_link_until_dns_says_otherwise() {
     gateway
         .daemon
         .fails(&["name", "resolve", "--nocache", "site.example.org"]);
+    gateway.daemon.fails(&["cat", "/ipns/site.example.org"]);
+    gateway
+        .daemon
+        .fails(&["pin", "add", "/ipns/site.example.org"]);
 
     dns.set(Reply::Silence);
     gateway.get("/", &[SITE]).expect(200, "\r\n\r\none");

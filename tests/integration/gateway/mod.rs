@@ -150,7 +150,10 @@ impl Gateway {
 fn subdomain(root: &str) -> String {
     format!(
         "Host: {}.ipfs.localhost",
-        root.parse::<ipfs_kit::Cid>().unwrap().into_v1().unwrap()
+        root.parse::<ipfs_kit_base::Cid>()
+            .unwrap()
+            .into_v1()
+            .unwrap()
     )
 }
 

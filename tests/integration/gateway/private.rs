@@ -3,6 +3,9 @@
 use super::{Gateway, MISSING, subdomain};
 use crate::common::{Daemon, JSON, Start, eventually, http, http_json, text_at, until};
 
+/// Makes a request of the daemon's own user count as someone else's.
+const PROXIED: &str = "Via: 1.1 proxy";
+
 fn private(settings: &str) -> (Gateway, String) {
     let gateway = Gateway::start(settings);
     gateway.run(&["cluster", "init", "--private"]);
@@ -37,9 +40,9 @@ fn only_a_token_that_may_read_opens_a_private_gateway() {
         &format!("/ipfs/{MISSING}"),
         &format!("/routing/v1/providers/{root}"),
     ] {
-        assert_eq!(gateway.get(path, &[]).status, 401, "{path}");
+        assert_eq!(gateway.get(path, &[PROXIED]).status, 401, "{path}");
     }
-    assert_eq!(gateway.get("/", &[&subdomain(&root)]).status, 401);
+    assert_eq!(gateway.get("/", &[&subdomain(&root), PROXIED]).status, 401);
 
     let with = |credentials: &str| gateway.get(&file, &[&format!("Authorization: {credentials}")]);
     assert_eq!(with("Bearer anything").status, 401);

@@ -130,6 +130,25 @@ fn the_head_for_a_long_path_fits_the_buffer_of_nginx() {
 }
 
 #[test]
+fn every_answer_about_a_path_names_it_in_one_spelling() {
+    let gateway = Gateway::with_env("", &[("IPFS_NS_MAP", "nodot:/ipfs/bafkqaaa")]);
+    let root = gateway.add(&[("a+b/c#d", "text"), ("ä", "text")], &["--cid-version=1"]);
+
+    for (path, status, uri, plain) in [
+        ("/a+b/c%23d", 200, "/a%2Bb/c%23d", Some("/a+b/c#d")),
+        ("/a%2bb", 301, "/a%2Bb", Some("/a+b")),
+        ("/x%2F..%2F%c3%a4", 200, "/%C3%A4", None),
+        ("/absent/", 404, "/absent/", Some("/absent/")),
+    ] {
+        let answer = gateway.ipfs(&root, path);
+        let plain = plain.map(|plain| format!("/ipfs/{root}{plain}"));
+        assert_eq!(answer.status, status, "{path}");
+        assert_eq!(answer.header("ipfs-uri"), format!("ipfs://{root}{uri}"));
+        assert_eq!(answer.header("x-ipfs-path"), plain.unwrap_or_default());
+    }
+}
+
+#[test]
 fn a_name_has_a_date_and_a_capped_ttl() {
     let gateway = Gateway::with_env("", &[("IPFS_KIT_NAMES_MAX_TTL", "30s")]);
     let path = format!(

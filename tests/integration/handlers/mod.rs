@@ -171,5 +171,6 @@ fn assert_fails(task: &Value, why: &str) {
 
 /// Settings that run the script as the kind `script`, without a sandbox.
 fn plain(parallel: u32) -> Value {
-    json!({"parallel": parallel, "handlers": ["script=/bin/sh DIR/script"]})
+    let table = json!({"command": ["/bin/sh", "DIR/script"], "sandbox": false});
+    json!({"parallel": parallel, "handlers": {"script": table}})
 }

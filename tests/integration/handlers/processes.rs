@@ -75,14 +75,15 @@ fn doctor_compares_the_limits_with_the_memory() {
 }
 
 #[test]
-#[ignore = "needs root; .ci/run faults runs it"]
+#[ignore = "needs root; .ci/run long runs it"]
 fn a_process_of_another_user_does_not_defeat_the_time_limit() {
     // The daemon inherits this from the test's thread.
     if remove_capability_from_bounding_set(CapabilitySet::KILL).is_err() {
         return loudly("SKIPPED: only root can start a process of another user");
     }
 
-    let tasks = json!({"time_limit": "2s", "handlers": ["script=/bin/sh DIR/script"]});
+    let mut tasks = plain(1);
+    tasks["time_limit"] = "2s".into();
     let site = Site::alone(
         &tasks,
         "echo $$ >DIR/pid; exec setpriv --reuid 65534 sleep 30",

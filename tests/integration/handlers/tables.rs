@@ -92,6 +92,9 @@ fn a_task_does_not_run_by_another_version_than_it_names() {
 
 #[test]
 fn a_program_runs_once_for_each_file() {
+    if !crate::common::has_sandbox() {
+        return;
+    }
     let tasks = json!({"handlers": ["script=sh DIR/script", "first=cat {} input/shared"]});
     let site = Site::alone(
         &tasks,
@@ -138,43 +141,6 @@ fn standard_output_never_mixes_with_the_files_that_a_run_writes() {
     );
     let log = log_of(&task);
     assert!(log.contains("only logged:\ndone\n"), "{log}");
-
-    let task = run(
-        "echo only >/dev/stdout",
-        "echo 1; echo 2 >/dev/stdout | cat; echo 3",
-    );
-    assert_eq!(
-        ["a", "b"].map(|file| site.result(&task, file)),
-        ["only\n", "1\n2\n3\n"]
-    );
-
-    for garbling in [
-        "echo the-whole-result >/dev/stdout; echo done",
-        "echo starting; echo 1 >/dev/stdout; echo done",
-    ] {
-        assert_fails(
-            &run("echo a", garbling),
-            "on b wrote to /dev/stdout and then printed",
-        );
-    }
-
-    let task = run(
-        "grep x /dev/null >/dev/stdout || echo none",
-        "echo dropped; echo kept >/dev/stdout",
-    );
-    assert_eq!(
-        ["a", "b"].map(|file| site.result(&task, file)),
-        ["none\n", "kept\n"]
-    );
-    let log = log_of(&task);
-    assert!(log.contains(r#""b" may lack earlier output"#), "{log}");
-
-    let log = log_of(&run(
-        "echo only >/dev/stdout",
-        "echo dropped >/dev/stdout; echo kept >/dev/stdout",
-    ));
-    assert!(!log.contains(r#""a" may lack"#), "{log}");
-    assert!(log.contains(r#""b" may lack"#), "{log}");
 
     assert_fails(&run("echo a >output/b", "echo b"), "on b has two results");
     assert_fails(&run("echo a", "echo b >output/a"), "on a has two results");

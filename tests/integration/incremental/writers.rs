@@ -8,7 +8,9 @@ use std::{
     thread,
 };
 
-use ipfs_kit::{Node, api::PushOptions, content::AddOptions};
+use ipfs_kit::Node;
+use ipfs_kit_client::api::PushOptions;
+use ipfs_kit_ipfs::content::AddOptions;
 
 use super::{Site, noise, observe::settle};
 use crate::common::{folder_on_disk, loudly, ok_on, run_on, stderr_of, text_at, until};

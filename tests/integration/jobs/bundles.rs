@@ -1,7 +1,8 @@
 //! Programs with folders, arguments and libraries. `tests/rigs/libraries.py` has what needs uv.
 
-use ipfs_kit::cluster::state::FEATURE_LEVEL;
 use serde_json::{Value, json};
+
+use ipfs_kit_cluster::state::FEATURE_LEVEL;
 
 use super::world::{World, detach, failed};
 use crate::common::{Daemon, JSON, has_python, has_sandbox, http, text_at, until};

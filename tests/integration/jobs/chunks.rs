@@ -1,4 +1,4 @@
-//! How a job divides its input, and what it says about failed tasks and merged results.
+//! How a job divides its input, and what it says about failed tasks and missing results.
 
 use super::world::{World, failed, failed_entries};
 use crate::common::text_at;
@@ -82,20 +82,18 @@ fn a_job_whose_inputs_all_crash_names_the_signal_and_stops_splitting() {
 }
 
 #[test]
-fn merged_and_missing_outputs_are_named_and_reduce_sees_all() {
+fn missing_outputs_are_named_and_reduce_sees_all() {
     let world = World::new();
     world.files("in", 6);
     let master = world.master();
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
 
-    for (then, note) in [
-        ("total", "total: 5 outputs were merged"),
-        ("noop", "noop: no task produced any output"),
-    ] {
-        let printed =
-            String::from_utf8(master.run(&[&run[..], &["--then", then]].concat()).stderr).unwrap();
-        assert!(printed.contains(note), "{printed}");
-    }
+    let printed = master.run(&[&run[..], &["--then", "noop"]].concat()).stderr;
+    let printed = String::from_utf8(printed).unwrap();
+    assert!(
+        printed.contains("noop: no task produced any output"),
+        "{printed}"
+    );
 
     let job = master.json(&[&run[..], &["--reduce", "total", "-o", &world.path("out")]].concat());
     assert!(job["tasks"] == 7 && job["notes"][0].is_null(), "{job}");

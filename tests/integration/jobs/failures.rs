@@ -265,8 +265,11 @@ fn the_end_of_a_long_log_explains_a_detached_job_after_its_worker_is_gone() {
         printed(&status).contains("  100000\n  the end\n"),
         "{status:?}"
     );
-    let logs = master.text(&["job", "logs", &id, "--failed"]);
-    assert!(logs.contains("the job's status has the end"), "{logs}");
+    let logs = master.run(&["job", "logs", &id, "--failed"]);
+    let [stdout, stderr] = [&logs.stdout, &logs.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert_eq!(logs.status.code(), Some(1), "{logs:?}");
+    assert!(stderr.contains("the job's status has the end"), "{stderr}");
+    assert!(!stdout.contains("failed to read"), "{stdout}");
     assert_eq!(repeat(&world, &master, task)["failed"][0]["log"], log);
 
     // The log and the command show the input, which needs the scope `read`.

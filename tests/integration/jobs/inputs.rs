@@ -47,22 +47,20 @@ fn links_are_followed_or_named() {
         );
 
         let stored = world.add(&daemon);
-        for more in [&["hash"][..], &["hash", "--glob", "*"]] {
-            let job = daemon.json(&[&run[..], &[stored.as_str()], more].concat());
-            assert!(
-                job["entries"] == 2
-                    && job["notes"][0]
-                        .as_str()
-                        .unwrap()
-                        .ends_with(&format!(": b, {link}")),
-                "{job}"
-            );
-            assert!(
-                daemon
-                    .ok(&["cat", &format!("{}/c", text_at(&job, "cid"))])
-                    .ends_with(b"  c\n")
-            );
+        let run = [&run[..], &[stored.as_str(), "hash"]].concat();
+        for more in [&[][..], &["--glob", "*"]] {
+            let error = daemon.fails(&[&run[..], more].concat());
+            assert!(error.contains(&format!(": b, {link};")), "{error}");
         }
+
+        let job = daemon.json(&[&run[..], &["--glob", "[ac]"]].concat());
+        let note = job["notes"][0].as_str().unwrap();
+        assert!(
+            job["entries"] == 2 && note.ends_with(&format!(": b, {link}")),
+            "{job}"
+        );
+        let result = daemon.ok(&["cat", &format!("{}/c", text_at(&job, "cid"))]);
+        assert!(result.ends_with(b"  c\n"));
         fs::remove_file(path).unwrap();
     }
 
@@ -170,7 +168,7 @@ fn refresh_replaces_the_results_that_are_reused() {
 
 #[test]
 #[ignore = "slow; .ci/run long runs it"]
-fn old_outputs_are_named_or_deleted() {
+fn old_outputs_are_deleted_once_the_job_completes() {
     let world = World::new();
     world.files("in/deep", 2);
     let daemon = world.start("alone", Start::default());
@@ -185,18 +183,15 @@ fn old_outputs_are_named_or_deleted() {
         "-o",
         &world.path("out"),
     ];
-    let delete = [&run[..], &["--delete"]].concat();
     assert_eq!(daemon.json(&run)["notes"], json!([]));
 
     fs::remove_file(world.path("in/deep/001")).unwrap();
-    let notes = daemon.json(&run)["notes"].to_string();
+    world.write("in/new", "bad file\n");
+    let notes = failed(&daemon, &run)["notes"].to_string();
     assert!(
-        notes.contains("not results of this run: deep/001; pass `--delete`"),
+        notes.contains("until the whole job completes: deep/001"),
         "{notes}"
     );
-
-    world.write("in/new", "bad file\n");
-    failed(&daemon, &delete);
     assert_eq!(world.read("out/deep/001"), "file 1\n");
 
     world.write("fixed", "");
@@ -204,9 +199,9 @@ fn old_outputs_are_named_or_deleted() {
     assert!(daemon.fails(&run).contains("new conflicts with a result"));
 
     world.write("out/.git/HEAD", "kept");
-    assert!(daemon.fails(&delete).contains("move new away"));
+    assert!(daemon.fails(&run).contains("move new away"));
     fs::remove_dir_all(world.path("out/new")).unwrap();
-    daemon.ok(&delete);
+    daemon.ok(&run);
     assert_eq!(
         text_at(&daemon.json(&["add", "-r", &world.path("out")]), "cid"),
         world.add(&daemon)
@@ -231,13 +226,12 @@ fn results_never_replace_inputs() {
         "-o",
     ];
 
-    for (out, more, error) in [
-        ("work/in", &[][..], "would mix with the input"),
-        ("alias/new/small", &[], "would mix with the input"),
-        ("work", &["--delete"], "delete the input"),
-        ("work", &[], "would change an input"),
+    for (out, error) in [
+        ("work/in", "would mix with the input"),
+        ("alias/new/small", "would mix with the input"),
+        ("work", "would change an input"),
     ] {
-        let message = daemon.fails(&[&run[..], &[world.path(out).as_str()], more].concat());
+        let message = daemon.fails(&[&run[..], &[world.path(out).as_str()]].concat());
         assert!(message.contains(error), "{message}");
     }
     assert!(
@@ -292,9 +286,7 @@ fn deleting_spares_repos_and_job_files_and_needs_results() {
 
     assert!(
         daemon
-            .fails(&[
-                "job", "run", "noop", "--over", &input, "-o", &out, "--delete"
-            ])
+            .fails(&["job", "run", "noop", "--over", &input, "-o", &out])
             .contains("no results")
     );
     assert!(
@@ -311,18 +303,18 @@ fn deleting_spares_repos_and_job_files_and_needs_results() {
             .contains("nothing was pushed")
     );
 
-    world.write("out/job.yaml", "kind: copy\nover: ../in\n");
-    let job_file = world.path("out/job.yaml");
-    assert!(
-        daemon
-            .fails(&["job", "run", "--file", &job_file, "-o", &out, "--delete"])
-            .contains("delete the input")
-    );
     assert_eq!(world.read("out/old"), "kept");
 
+    world.write("out/job.yaml", "kind: copy\nover: ../in\n");
     daemon.ok(&[
-        "job", "run", "copy", "--over", &input, "-o", &out, "--delete",
+        "job",
+        "run",
+        "--file",
+        &world.path("out/job.yaml"),
+        "-o",
+        &out,
     ]);
+    assert_ne!(world.read("out/job.yaml"), "");
     assert!(neighbour.repo.join("version").exists());
     assert!(!fs::exists(world.path("out/old")).unwrap());
 }

@@ -13,10 +13,13 @@ fn world() -> World {
     world.files("in", 850);
     world.files("in/deep/er", 850);
     world.write("line.sh", SCRIPT);
-    let handler = format!("line=/bin/sh {}", world.path("line.sh"));
+    let handler = format!(
+        "{{command: [/bin/sh, {}], sandbox: false}}",
+        world.path("line.sh")
+    );
     world.write(
         "settings.yaml",
-        format!("tasks: {{parallel: 2, handlers: [{handler:?}]}}"),
+        format!("tasks: {{parallel: 2, handlers: {{line: {handler}}}}}"),
     );
     world
 }

@@ -294,12 +294,11 @@ fn the_results_of_a_job_are_not_announced_but_can_be_read() {
         64 + "  0\n".len()
     );
 
-    master.ok(&["task", "submit", "hash", &over, "--wait"]);
-    let announced = eventually("the task's result is announced", || {
-        let stat = worker.json(&["provide", "stat"]);
-        stat["announced"]
-            .as_u64()
-            .filter(|announced| *announced > 0 && stat["queued"] == 0)
-    });
-    assert_eq!(announced, 1);
+    let is_announced = |record: &serde_json::Value| {
+        let found = master.run(&["routing", "findprovs", &text_at(record, "result")]);
+        String::from_utf8_lossy(&found.stdout).contains(&worker.peer)
+    };
+    let single = master.json(&["task", "submit", "hash", &over, "--wait"]);
+    until("the task's result is announced", || is_announced(&single));
+    assert!(!is_announced(&master.json(&["task", "status", &task])));
 }

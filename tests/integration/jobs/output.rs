@@ -5,15 +5,13 @@ use std::{fs, os::unix::fs::symlink};
 use super::world::{World, detach};
 use crate::common::{Daemon, Start, binary};
 
-/// Copies the folder `over` to `out` with `--delete`, and returns the notes.
+/// Copies the folder `over` to `out`, and returns the notes.
 fn copy(world: &World, daemon: &Daemon, over: &str) -> String {
     let out = binary()
         .current_dir(world.path(""))
         .env("XDG_CACHE_HOME", world.path("cache"))
         .env("IPFS_KIT_PATH", &daemon.repo)
-        .args([
-            "job", "run", "copy", "--over", over, "-o", "out", "--delete",
-        ])
+        .args(["job", "run", "copy", "--over", over, "-o", "out"])
         .output()
         .unwrap();
     assert!(out.status.success(), "{out:?}");

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use ipfs_kit::{
-    Node,
-    base::{Role, cbor, random, time},
-    cluster::Certificate,
-};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use ipfs_kit_base::{Role, cbor, random, time};
+use ipfs_kit_cluster::Certificate;
+use ipfs_kit_node::Node;
 
 use super::world::World;
 use crate::common::{eventually, text_at};

@@ -5,9 +5,7 @@ use std::{process::Stdio, sync::mpsc, time::Duration};
 use serde_json::Value;
 
 use super::world::{World, detach, failed, holds, is_collected};
-use crate::common::{
-    Daemon, Start, binary, eventually, http, loudly, text_at, until, with_role, within,
-};
+use crate::common::{Daemon, Start, binary, eventually, http, text_at, until, with_role, within};
 
 fn count_tasks(daemon: &Daemon, state: &str) -> usize {
     daemon.json(&["task", "list", "--state", state])["tasks"]
@@ -240,11 +238,9 @@ fn the_next_leader_finishes_a_cancel() {
 }
 
 #[test]
+#[ignore = "needs a release's binary; tests/rigs/released.sh runs it"]
 fn jobs_of_a_released_build_continue_and_never_expire() {
-    let Ok(released) = std::env::var("IPFS_KIT_RELEASED") else {
-        return loudly("SKIPPED: jobs of a released build; tests/rigs/released.sh runs them");
-    };
-
+    let released = crate::common::released_binary();
     let world = World::new();
     world.write("in/a", "wait here\n");
     let old = world.start(
@@ -257,19 +253,8 @@ fn jobs_of_a_released_build_continue_and_never_expire() {
     old.ok(&["cluster", "init"]);
     let input = world.add(&old);
 
-    // A member of this build submits to the old leader.
-    let leecher = world.join(&old, "leecher", "leecher");
-    let token = world.tasks_token(&leecher, "ci");
-    let ended = detach(
-        &leecher,
-        &["hash", "--over", &input, "--api-token-file", &token],
-    );
-    leecher.ok(&["job", "wait", &ended]);
-    assert!(
-        leecher
-            .fails(&["job", "rm", &ended])
-            .contains("earlier release")
-    );
+    let ended = detach(&old, &["hash", "--over", &input]);
+    old.ok(&["job", "wait", &ended]);
     let running = detach(&old, &["copy", "--over", &input]);
     old.stop();
 

@@ -170,10 +170,17 @@ fn check_trees(count: usize) {
     let world = World::new();
     world.write("each", EACH);
     world.write("whole", WHOLE);
-    let handlers = ["each", "whole"].map(|kind| format!("{kind}=/bin/sh {}", world.path(kind)));
+    let handlers = ["each", "whole"]
+        .map(|kind| {
+            format!(
+                "{kind}: {{command: [/bin/sh, {}], sandbox: false}}",
+                world.path(kind)
+            )
+        })
+        .join(", ");
     world.write(
         "settings.yaml",
-        format!("tasks: {{parallel: 8, handlers: {handlers:?}}}"),
+        format!("tasks: {{parallel: 8, handlers: {{{handlers}}}}}"),
     );
 
     let master = world.master();

@@ -34,11 +34,13 @@ impl World {
     pub fn new() -> World {
         let world = World(tempfile::tempdir().unwrap());
         world.write("program.sh", PROGRAM);
+        let script = world.path("program.sh");
         let handlers = ["copy", "again", "total", "params"]
-            .map(|kind| format!("{kind}=/bin/sh {} {kind}", world.path("program.sh")));
+            .map(|kind| format!("{kind}: {{command: [/bin/sh, {script}, {kind}], sandbox: false}}"))
+            .join(", ");
         world.write(
             "settings.yaml",
-            format!("tasks: {{parallel: 4, handlers: {handlers:?}}}"),
+            format!("tasks: {{parallel: 4, handlers: {{{handlers}}}}}"),
         );
         world
     }

@@ -1,7 +1,8 @@
 //! The largest values of every codec, and DAGs that take long to read.
 
-use ipfs_kit::{base::MAX_BLOCK_BYTES, dag::codec::MAX_INPUT_BYTES};
 use serde_json::Value;
+
+use ipfs_kit_base::{MAX_BLOCK_BYTES, dag::codec::MAX_INPUT_BYTES};
 
 use super::{
     base58,
@@ -64,7 +65,7 @@ fn dense_value(codec: &str, bytes: usize) -> Vec<u8> {
         }
         // The most links that a node may have, with names that fill the rest.
         "dag-pb" => {
-            let count = ipfs_kit::dag::pb::MAX_LINKS;
+            let count = ipfs_kit_base::dag::pb::MAX_LINKS;
             let name = vec![b'a'; bytes / count - 10];
             let head = [
                 0x12,

@@ -10,9 +10,9 @@ mod blocks;
 mod routes;
 mod watched;
 
-use ipfs_kit::base::{Cid, cid::Multihash};
-
 use watched::{Request, Watched};
+
+use ipfs_kit_base::{Cid, cid::Multihash};
 
 /// The empty directory, which every node has. It is a valid peer ID too.
 const EMPTY_DIR: &str = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn";
@@ -32,12 +32,12 @@ fn the_longest_cid_is_read_in_every_base() {
         Multihash::wrap(largest_code, &[0xff; 128]).unwrap(),
     );
 
-    for (name, base) in ipfs_kit::dag::cids::BASES
+    for (name, base) in ipfs_kit_base::dag::cids::BASES
         .iter()
         .filter(|(name, _)| *name != "identity")
     {
         let text = multibase::encode(*base, cid.to_bytes());
-        assert_eq!(ipfs_kit::base::cid::decode_text(&text), Ok(cid), "{name}");
+        assert_eq!(ipfs_kit_base::cid::decode_text(&text), Ok(cid), "{name}");
     }
 }
 

@@ -233,7 +233,7 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
         "members accept the records of a lost one"
     );
     ok("new-worker", "repo import worker.export");
-    master.json_line(&format!("cluster remove {lost_worker}"));
+    master.json_line(&format!("cluster remove {lost_worker} --force"));
 
     until_copied("all pins have their copies", || {
         listed(&master, "--state pinned") == listed(&master, "")

@@ -44,9 +44,9 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
         );
     }
 
-    master.json_line(&format!("cluster pin add {} --copies 1", cids[1]));
+    master.json_line(&format!("cluster pin update {} --copies 1", cids[1]));
     master.json_line(&format!(
-        "cluster pin add {} --label x= --label z=\u{1b}[2J --wait",
+        "cluster pin update {} --label x= --label z=\u{1b}[2J --wait",
         cids[1]
     ));
     assert_eq!(listed(&master, "--name a* --state pinned"), cids[1..2]);
@@ -124,7 +124,7 @@ fn content_stays_until_its_last_pin_is_removed_or_expires() {
         (0, 1)
     );
 
-    master.json_line(&format!("cluster pin add {cid} --expire-in 1ms"));
+    master.json_line(&format!("cluster pin update {cid} --expire-in 1ms"));
     until("the content goes", || !survives_gc(&master, &cid));
 }
 

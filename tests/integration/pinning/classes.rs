@@ -227,14 +227,16 @@ fn a_removed_spread_folder_goes_on_the_worker_that_built_it() {
     let builder = &workers[0];
     builder.ok(&["files", "mkdir", "/new"]);
     for file in 0..18 {
-        builder.json_line(&format!("files cp /ipfs/{old}/{file} /new/renamed-{file}"));
+        builder.json_line(&format!(
+            "files cp --lazy /ipfs/{old}/{file} /new/renamed-{file}"
+        ));
     }
     let new = cid_of(builder, "/new");
     builder.json_line(&format!("cluster pin add {new}"));
     await_spread(&new);
 
     builder.ok(&["files", "rm", "-r", "/new"]);
-    master.json_line(&format!("cluster pin rm {old} {new}"));
+    master.json_line(&format!("cluster pin rm {old} {new} --all"));
     for member in workers.iter().chain([&master]) {
         until("the folders go", || disk(member) < MIB / 2);
     }

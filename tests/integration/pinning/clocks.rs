@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::FileExt, path::PathBuf, process::Command};
 
-use ipfs_kit::base::time;
+use ipfs_kit_base::time;
 
 use super::*;
 use crate::common::{eventually, until, write_file};

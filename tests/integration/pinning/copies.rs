@@ -55,7 +55,7 @@ fn scrub_counter(daemon: &Daemon, name: &str) -> u64 {
 fn the_scrub_repairs_a_copy_that_nobody_reads_within_its_rate() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
-    let began = ipfs_kit::base::time::now();
+    let began = ipfs_kit_base::time::now();
     let env = [
         ("IPFS_KIT_STORAGE_SCRUB_INTERVAL", "1s"),
         ("IPFS_KIT_STORAGE_SCRUB_RATE", "300kB"),

@@ -7,11 +7,8 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-use super::{
-    space::{data, worker},
-    *,
-};
-use crate::common::{http, loudly, until, with_role, within};
+use super::{space::worker, *};
+use crate::common::{http, until, with_role, within};
 
 /// The groups that get pins, each just enough to split.
 const SPLITTING: usize = 80;
@@ -130,19 +127,12 @@ fn chunks() -> Vec<u8> {
         .collect()
 }
 
-/// A cluster whose groups split when one more worker joins. Only the workers store the pins; the
-/// last runs `program`.
-fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
+/// A cluster whose groups split when one more worker joins. Only the workers store the pins.
+fn before_split(folder: &Path) -> (Daemon, Vec<Daemon>) {
     let master = founder(&folder.join("master"), &[]);
     master.json_line("cluster config set pins.repair_delay 3600");
-    let mut workers =
-        Vec::from_iter((1..FEW_WORKERS).map(|n| worker(&master, &format!("worker{n}"), &[])));
-
-    let start = Start {
-        program,
-        ..Start::default()
-    };
-    workers.push(master.admit(&folder.join("last"), "worker", start));
+    let workers =
+        Vec::from_iter((1..=FEW_WORKERS).map(|n| worker(&master, &format!("worker{n}"), &[])));
 
     let file = folder.join("file");
     std::fs::write(&file, chunks()).unwrap();
@@ -169,7 +159,7 @@ fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn groups_split_without_losing_a_copy_also_on_an_offline_member() {
     let folder = tempfile::tempdir().unwrap();
-    let (master, mut workers) = before_split(folder.path(), "");
+    let (master, mut workers) = before_split(folder.path());
     let offline = workers.pop().unwrap().kill();
 
     workers.push(worker(&master, "new", &[]));
@@ -221,7 +211,7 @@ fn groups_split_without_losing_a_copy_also_on_an_offline_member() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_copies() {
     let folder = tempfile::tempdir().unwrap();
-    let (master, mut workers) = before_split(folder.path(), "");
+    let (master, mut workers) = before_split(folder.path());
     workers.push(worker(&master, "new", &[]));
     let before = await_even(&master, &workers);
 
@@ -255,65 +245,4 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
 
     workers.extend([returning, Daemon::start(&lost_repo, &Start::default())]);
     await_even(&master, &workers);
-}
-
-#[test]
-fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
-    let Ok(program) = std::env::var("IPFS_KIT_RELEASED") else {
-        return loudly(
-            "SKIPPED: split groups on a released worker; tests/rigs/released.sh runs them",
-        );
-    };
-
-    let folder = tempfile::tempdir().unwrap();
-    let (master, mut workers) = before_split(folder.path(), &program);
-    let repo = workers.pop().unwrap().kill();
-    workers.push(worker(&master, "new", &[]));
-
-    // A brief absence must not cost it its place.
-    master.status_when("it is lost", |status| {
-        status["members"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|it| it["state"] == "lost")
-    });
-    assert_eq!(groups(&master), 256);
-    master.json_line("cluster config set pins.repair_delay 1");
-    workers.push(worker(&master, "ninth", &[]));
-    until("the groups split", || groups(&master) == 256 + SPLITTING);
-
-    let released = Daemon::start(
-        &repo,
-        &Start {
-            program: &program,
-            ..Start::default()
-        },
-    );
-    await_even(&master, &workers);
-
-    // It takes copies again when the other workers are too few.
-    for member in workers[1..].iter().chain([&master]) {
-        master.json_line(&format!("cluster drain {}", member.peer));
-    }
-    await_even(&master, &[workers.swap_remove(0), released]);
-}
-
-#[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn the_groups_of_a_full_member_move_to_members_with_room() {
-    let folder = tempfile::tempdir().unwrap();
-    let master = founder(&folder.path().join("master"), &[]);
-    let [full, _second, _third] =
-        ["a", "b", "c"].map(|name| worker(&master, name, &[("IPFS_KIT_STORAGE_MAX", "32MiB")]));
-    full.ok(&["pin", "add", &add(&full, data(0, 28))]);
-
-    let cids = Vec::from_iter((1..=18).map(|seed| add(&master, data(seed, 1))));
-    master.json_line(&format!("cluster pin add {}", cids.join(" ")));
-    let states = states_when(
-        &master,
-        "each pin has two holders, both with a copy",
-        is_settled,
-    );
-    assert!(held_by(&states, &full.peer).len() <= 4, "{states:?}");
 }

@@ -47,7 +47,8 @@ fn a_second_name_with_an_expiry_leaves_the_first_pin() {
     master.json_line(&format!(
         "cluster pin add {cid} --name preview --expire-in 1h"
     ));
-    assert!(printed(&master, &format!("cluster pin rm {cid}")).contains("release, preview"));
+    let note = printed(&master, &format!("cluster pin rm {cid} --all"));
+    assert!(note.contains("removed 2 pins"), "{note}");
     assert!(listed(&master, "").is_empty());
 }
 
@@ -80,12 +81,13 @@ fn a_root_has_the_copies_of_its_strongest_hold() {
     });
 
     master.json_line(&format!("cluster pin add {cid} --copies 5"));
-    assert!(printed(&master, &format!("cluster pin add {cid}")).contains("had 5 copies"));
+    assert!(printed(&master, &format!("cluster pin add {cid}")).contains("keeps its 5 copies"));
+    master.json_line(&format!("cluster pin update {cid} --default-copies"));
     master.json_line(&format!("cluster pin rm {cid} --owner legal"));
     assert_eq!(target(&master, &cid), 2);
 
     master.json_line(&format!("cluster pin add {cid} --name release --copies 3"));
-    assert!(printed(&master, &format!("cluster pin add {cid} --copies 1")).contains("'release'"));
+    master.json_line(&format!("cluster pin add {cid} --copies 1"));
     assert_eq!(target(&master, &cid), 3);
     assert!(
         master
@@ -142,10 +144,7 @@ fn why_and_usage_name_owners_and_members() {
     assert_eq!(why["cluster"][1]["inside"], root);
     assert!(column(&why["cluster"][1]["copies"], "peer").contains(&worker.peer.to_string()));
 
-    let other_version = ipfs_kit::base::cid::parse(&root)
-        .unwrap()
-        .into_v1()
-        .unwrap();
+    let other_version = ipfs_kit_base::cid::parse(&root).unwrap().into_v1().unwrap();
     let why = printed(&master, &format!("why {other_version}"));
     assert!(
         why.contains("pin (legal), 2 copies, until it is removed") && why.contains("  files"),

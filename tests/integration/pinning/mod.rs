@@ -39,10 +39,11 @@ fn lone(repo: &Path, env: &[(&str, &str)]) -> Daemon {
     )
 }
 
-/// Starts the first master of a new cluster, and waits until the cluster has its tables.
+/// Starts the first master of a new cluster, and waits until the cluster has its tables. It is
+/// public, because many tests pin the content of an outsider.
 fn founder(repo: &Path, env: &[(&str, &str)]) -> Daemon {
     let master = lone(repo, env);
-    master.json_line("cluster init");
+    master.json_line("cluster init --public");
     master.status_when("the cluster has tables", |status| {
         status["feature_level"].as_u64() >= Some(5)
     });
@@ -83,7 +84,7 @@ fn add(daemon: &Daemon, content: impl AsRef<[u8]>) -> String {
 
 /// A CID that contains its content.
 fn inline(number: u16) -> String {
-    ipfs_kit::base::cid::parse(&format!("f01550002{number:04x}"))
+    ipfs_kit_base::cid::parse(&format!("f01550002{number:04x}"))
         .unwrap()
         .to_string()
 }

@@ -187,7 +187,7 @@ fn the_source_of_a_pin_is_not_removed_before_the_first_copy() {
     );
     assert!(objections(&master, &format!("{} --destroy", source.peer)).contains("cluster pin rm"));
 
-    master.json_line(&format!("cluster pin rm {cid}"));
+    master.json_line(&format!("cluster pin rm {cid} --all"));
     master.json_line(&format!("cluster remove {}", source.peer));
 }
 

@@ -221,7 +221,7 @@ fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
     let before = ann.wait(&path, "pinned");
 
     source.kill();
-    node.json_line("cluster init");
+    node.json_line("cluster init --public");
     assert_eq!(ann.wait(&path, "pinned"), before);
     assert!(survives_gc(&node, &cid));
 

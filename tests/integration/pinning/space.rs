@@ -343,7 +343,7 @@ fn a_copy_that_restored_masters_have_forgotten_stays() {
     pin(&master, &known, 2);
     await_reclaiming(&worker);
 
-    master.json_line(&format!("cluster pin rm {known}"));
+    master.json_line(&format!("cluster pin rm {known} --all"));
     until("the removed pin goes", || !has(&worker, &known));
     assert!(has(&worker, &forgotten));
     let store = super::classes::store(&master, &worker);

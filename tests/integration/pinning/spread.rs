@@ -181,7 +181,7 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
         );
     }
 
-    workers[0].json_line(&format!("cluster pin rm {second}"));
+    workers[0].json_line(&format!("cluster pin rm {second} --all"));
     until("the space returns", || used(&workers) < 2 * MIB);
 }
 

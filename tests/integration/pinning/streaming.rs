@@ -155,7 +155,7 @@ fn a_large_push_needs_room_only_for_the_copies_that_its_name_remembers() {
 
     fs::write(site.folder.path().join("note"), "small").unwrap();
     site.upload("dataset push pets note --copies 1").unwrap();
-    let (cid, _) = site.upload("dataset push pets files").unwrap();
+    let (cid, _) = site.upload("dataset push pets files --force").unwrap();
     site.assert_kept(&cid, "-r files");
 }
 

@@ -87,7 +87,7 @@ impl PinnedFiles {
         builder.ok(&["files", "mkdir", "-p", "/year/month"]);
         for (number, file) in self.files.iter().enumerate() {
             let target = format!("/year/month/{number}");
-            builder.ok(&["files", "cp", &format!("/ipfs/{file}"), &target]);
+            builder.ok(&["files", "cp", "--lazy", &format!("/ipfs/{file}"), &target]);
         }
         let root = text(&builder.json_line("files stat /year")["cid"]);
 
@@ -190,7 +190,7 @@ fn nothing_is_deleted_while_the_links_of_a_pin_are_on_a_stopped_member() {
     let builder = worker(&master, "builder", &[]);
     let keeper = worker(&master, "keeper", &[]);
     let file = add(&keeper, noise(1, 300_000));
-    builder.ok(&["files", "cp", &format!("/ipfs/{file}"), "/file"]);
+    builder.ok(&["files", "cp", "--lazy", &format!("/ipfs/{file}"), "/file"]);
     let root = text(&builder.json_line("files stat /")["cid"]);
 
     let peer = builder.peer.clone();
@@ -243,7 +243,13 @@ fn a_spread_folder_is_rearranged_on_nearly_full_workers() {
     let new_name = |number: u8| format!("{}-{number}", number % 7);
     for number in 0..80 {
         let target = format!("/{}", new_name(number));
-        master.ok(&["files", "cp", &format!("/ipfs/{old}/{number}"), &target]);
+        master.ok(&[
+            "files",
+            "cp",
+            "--lazy",
+            &format!("/ipfs/{old}/{number}"),
+            &target,
+        ]);
     }
     let new = text(&master.json_line("files stat /")["cid"]);
 

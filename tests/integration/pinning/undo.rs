@@ -100,7 +100,7 @@ fn a_removed_pin_comes_back_with_its_details_until_its_content_is_deleted() {
     let before = details();
 
     for _ in 0..2 {
-        let notes = notes_of(&worker, &format!("cluster pin rm {plain}"));
+        let notes = notes_of(&worker, &format!("cluster pin rm {plain} --all"));
         assert!(notes.contains(&format!("pin restore {plain}")), "{notes}");
         master.json_line("cluster pin rm --owner ci --all");
         assert_eq!(restorable(&worker, "").len(), 2);

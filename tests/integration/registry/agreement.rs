@@ -247,7 +247,7 @@ fn a_read_without_the_leader_says_that_it_may_be_stale() {
     let mut pull = binary();
     pull.arg("--repo")
         .arg(worker.kill())
-        .args(["model", "pull", "net@production"])
+        .args(["model", "pull", "net@1"])
         .current_dir(folder.path());
     let pulled = pull.output().unwrap();
     assert!(

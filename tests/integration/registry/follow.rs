@@ -175,15 +175,17 @@ fn a_push_does_not_drop_what_a_folder_has_not_got() {
 }
 
 #[test]
-fn a_push_says_when_it_leaves_out_more_paths_than_it_checks() {
-    with_two("a=1", |first, _| {
+fn a_push_checks_every_path_that_it_leaves_out() {
+    with_two("a=1 b=1 z/last.log=1", |first, _| {
         for number in 0..1001 {
             first.write(&format!("{number}.log=1"));
         }
-        first.write("a=2");
+        first.write("a=2 new/0.log=1");
+        first.remove("b");
+        first.refused("push d --ignore *.log", "hidden or ignored: z/last.log.");
 
-        let warnings = first.ok("push d --ignore *.log")["warnings"].to_string();
-        assert!(warnings.contains("only 1000 of 1001"), "{warnings}");
+        first.remove("z/last.log");
+        assert_eq!(first.ok("push d --ignore *.log")["warnings"], json!([]));
     });
 }
 
@@ -266,7 +268,10 @@ fn run_bits_survive_and_an_update_keeps_who_may_read() {
         second.chmod("secret", 0o600);
         second.ok("pull d --update -o");
         assert_eq!(second.mode("secret"), 0o600);
-        assert_eq!(second.changes(), json!([[], [], []]));
+        assert_eq!(second.changes(), json!([[], ["secret"], []]));
+        second.ok("pull d --update --force -o");
+        assert_eq!(second.mode("secret"), 0o600);
+        second.chmod("secret", 0o644);
 
         // They also survive a removal, and reach a new folder and an empty one.
         first.daemon.ok(&["dataset", "rm", "d@3"]);

@@ -5,7 +5,7 @@ use std::{
     process::Output,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -19,9 +19,11 @@ use serde_json::{Value, json};
 
 use super::follow::Work;
 use crate::{
-    common::{Daemon, http, http_json, noise, write_file},
+    common::{Daemon, http, http_json, noise, stderr_of, write_file},
     s3_server,
 };
+
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
 fn header<'a>(head: &'a str, name: &str) -> &'a str {
     let mut lines = head.lines();
@@ -57,6 +59,16 @@ fn versions_are_served_as_repositories() {
         "paths=deep%2Fb&paths=no",
     );
     assert_eq!(paths(&serde_json::from_str(&info).unwrap()), ["deep/b"]);
+
+    let refs = http_json(&daemon, &format!("GET {api}/refs"), "");
+    assert_eq!(refs["tags"][0]["targetCommit"], first["sha"]);
+    let commits = http_json(&daemon, &format!("GET {api}/commits/main"), "");
+    assert_eq!(commits[0]["id"], refs["branches"][0]["targetCommit"]);
+    assert_eq!(commits[1]["id"], first["sha"]);
+    for (name, status) in [("pets", 200), ("none", 404)] {
+        let request = format!("GET /hf/api/datasets/acme/{name}/auth-check");
+        assert_eq!(http(&daemon, &request, &[], "").0, status);
+    }
 
     let files = "/hf/datasets/acme/pets/resolve";
     let commit = first["sha"].as_str().unwrap();
@@ -143,7 +155,6 @@ fn import(daemon: &Daemon, endpoint: &str, args: &[&str]) -> Output {
 
 #[test]
 fn an_import_from_a_hub_checks_the_bytes_and_keeps_the_token_from_other_hosts() {
-    const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
     // Of `hello` as a Git blob, and of `weights`.
     const GIT_ID: &str = "b6fc4c620b67d95f953a5c1c1230aaab5db5a1b0";
     const SHA_256: &str = "9a129038d9a00aed0cf6a7ea059ca50a813449061ab87848cf1a13eafdf33b2c";
@@ -184,6 +195,7 @@ fn an_import_from_a_hub_checks_the_bytes_and_keeps_the_token_from_other_hosts() 
         )
         .route("/more", get(|| async { Json(second_page) }))
         .route(&format!("{files}/config"), get(|| async { "hello" }))
+        .route(&format!("{files}/unwanted.h5"), get(|| async { "hello" }))
         .route(
             &format!("{files}/a%20b/w"),
             get(move || async move { Redirect::temporary(&format!("{other_host}/blob")) }),
@@ -220,6 +232,91 @@ fn an_import_from_a_hub_checks_the_bytes_and_keeps_the_token_from_other_hosts() 
         (header(&head, "x-repo-commit"), body.as_str()),
         (COMMIT, "weights")
     );
+
+    // The libraries would remember these answers of a partial import as the Hub's.
+    let answers = || {
+        let tree = format!("GET /hf/api/models/net/tree/{COMMIT}?recursive=True");
+        let absent = format!("HEAD /hf/net/resolve/{COMMIT}/vocab.txt");
+        [tree, absent].map(|request| {
+            let (status, head, _) = http(&daemon, &request, &[], "");
+            (status, header(&head, "x-repo-commit") == COMMIT)
+        })
+    };
+    assert_eq!(answers(), [(404, false), (404, false)]);
+    for args in [&args[..1], &args] {
+        assert!(import(&daemon, &hub, args).status.success());
+        assert_eq!(answers(), [(200, true), (404, true)]);
+    }
+}
+
+#[test]
+fn an_import_waits_for_the_rate_limit_and_reuses_a_redirect() {
+    const RANGES: usize = 10;
+    const RANGE_BYTES: usize = 8 << 20;
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let zeros = get(|| async { (StatusCode::PARTIAL_CONTENT, vec![0; RANGE_BYTES]) });
+    let other_host = serve(&runtime, Router::new().route("/blob", zeros));
+
+    let has_limited = Arc::new(AtomicBool::new(false));
+    let listing = move || async move {
+        if has_limited.swap(true, Ordering::Relaxed) {
+            Json(json!([{"type": "file", "path": "w", "size": RANGES * RANGE_BYTES}]))
+                .into_response()
+        } else {
+            let limit = [("ratelimit", r#""api";r=0;t=1"#)];
+            (StatusCode::TOO_MANY_REQUESTS, limit).into_response()
+        }
+    };
+    let resolved = Arc::new(AtomicUsize::new(0));
+    let counter = resolved.clone();
+    let resolve = move || async move {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Redirect::temporary(&format!("{other_host}/blob"))
+    };
+    let routes = Router::new()
+        .route(
+            "/api/models/acme/net/revision/feature%2Fx",
+            get(|| async { Json(json!({"sha": COMMIT})) }),
+        )
+        .route(&format!("/api/models/acme/net/tree/{COMMIT}"), get(listing))
+        .route(&format!("/acme/net/resolve/{COMMIT}/w"), get(resolve));
+    let hub = serve(&runtime, routes);
+
+    let scratch = tempfile::tempdir().unwrap();
+    let daemon = super::alone(scratch.path(), "repo");
+    let output = import(&daemon, &hub, &["hf://acme/net@feature%2Fx"]);
+    assert!(output.status.success(), "{output:?}");
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(said.contains("the import continues in 2 s"), "{said}");
+    assert!(resolved.load(Ordering::Relaxed) < RANGES);
+}
+
+#[test]
+fn the_variables_for_loading_from_a_node_do_not_misdirect_an_import() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let name_token = |headers: HeaderMap| async move {
+        let token = headers["authorization"].to_str().unwrap().to_owned();
+        (StatusCode::NOT_FOUND, [("x-error-message", token)])
+    };
+    let hub = serve(&runtime, Router::new().fallback(name_token));
+
+    let scratch = tempfile::tempdir().unwrap();
+    let daemon = super::alone(scratch.path(), "repo");
+    let token = daemon.json(&["auth", "create", "reader", "--scope", "read"]);
+    write_file(&scratch.path().join("huggingface/token"), "hf_saved\n");
+    let refusal = |args: &[&str]| {
+        let mut command = daemon.command();
+        command.env("HF_ENDPOINT", format!("{}/hf", daemon.api));
+        command.env("HF_TOKEN", token["token"].as_str().unwrap());
+        command.env("XDG_CACHE_HOME", scratch.path());
+        command.env_remove("HF_HOME").env_remove("HF_TOKEN_PATH");
+        command.args(["model", "push", "net", "hf://acme/net"]);
+        stderr_of(command.args(args).output().unwrap())
+    };
+
+    assert!(refusal(&[]).contains("HF_ENDPOINT names an ipfs-kit node"));
+    assert!(refusal(&["--endpoint", &hub]).contains("Bearer hf_saved"));
 }
 
 #[test]
@@ -256,4 +353,76 @@ fn an_import_from_a_bucket_has_the_cid_of_a_push_of_the_same_files() {
             .unwrap()
             .contains("hidden files: .hidden;")
     );
+}
+
+#[test]
+fn an_import_names_the_keys_that_it_cannot_read_and_can_leave_them_out() {
+    let scratch = tempfile::tempdir().unwrap();
+    let daemon = super::alone(scratch.path(), "repo");
+    let server = s3_server::Server::start();
+    let archived = format!("old{}", s3_server::ARCHIVED);
+    for (key, bytes) in [
+        ("d", ""),
+        ("d/", "mark"),
+        ("d/f", "file"),
+        ("logs//a.txt", "log"),
+        (&archived, "cold"),
+    ] {
+        server.objects().insert(format!("data/{key}"), bytes.into());
+    }
+
+    let without = |ignored: &[&str]| {
+        let rules = ignored.iter().flat_map(|rule| ["--ignore", rule]);
+        let args = Vec::from_iter(["s3://bucket/data"].into_iter().chain(rules));
+        import(&daemon, &server.url, &args)
+    };
+    let error = stderr_of(without(&[]));
+    assert!(error.contains("logs//a.txt"), "{error}");
+    let error = stderr_of(without(&["/logs"]));
+    assert!(
+        error.contains(&archived) && error.contains("Glacier"),
+        "{error}"
+    );
+
+    let output = without(&["/logs", &archived]);
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("mark folders: d/"));
+    assert_eq!(daemon.text(&["cat", "model:net/d/f"]), "file");
+}
+
+#[test]
+fn a_public_bucket_is_imported_without_a_key() {
+    let scratch = tempfile::tempdir().unwrap();
+    let daemon = super::alone(scratch.path(), "repo");
+    let server = s3_server::Server::start();
+    server.objects().insert("data/a".into(), "public".into());
+
+    daemon.json_line(&format!(
+        "model push net s3://bucket/data --endpoint {}",
+        server.url
+    ));
+    assert_eq!(daemon.text(&["cat", "model:net/a"]), "public");
+}
+
+#[test]
+fn an_import_finds_the_server_as_amazons_tools_do() {
+    let scratch = tempfile::tempdir().unwrap();
+    let daemon = super::alone(scratch.path(), "repo");
+    let server = s3_server::Server::start();
+    server.objects().insert("data/a".into(), "1".into());
+    let key = write_file(&scratch.path().join("key"), s3_server::KEY);
+    let profile = format!("[default]\nendpoint_url = {}\n", server.url);
+    let config = write_file(&scratch.path().join("config"), profile);
+
+    for (variable, value) in [
+        ("AWS_ENDPOINT_URL_S3", &server.url),
+        ("AWS_CONFIG_FILE", &config),
+    ] {
+        let mut command = daemon.command();
+        command.env("AWS_SHARED_CREDENTIALS_FILE", &key);
+        command.env("AWS_PROFILE", "default").env(variable, value);
+        command.args(["dataset", "push", "d", "s3://bucket/data"]);
+        let output = command.args(["--region", "garage"]).output().unwrap();
+        assert!(output.status.success(), "{variable}: {output:?}");
+    }
 }

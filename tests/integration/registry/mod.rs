@@ -253,14 +253,14 @@ fn diff_lists_files_metrics_and_parameters() {
     fs::create_dir(format!("{three}/part")).unwrap();
     fs::write(format!("{three}/part/empty"), "").unwrap();
     daemon.ok(&[
-        "model", "push", "net", &three, "--metric", "loss=0.5", "--metric", "same=1",
+        "model", "push", "net", &three, "--metric", "loss=0.5", "--metric", "same=1", "--force",
     ]);
 
     let diff = daemon.json(&["model", "diff", "net@1", "net"]);
     let expected = json!([
-        {"path": "note", "from_size": 3, "to_size": 5},
-        {"path": "part", "from_size": 6, "to_size": null},
-        {"path": "part/empty", "from_size": null, "to_size": 0},
+        {"path": "note", "from_size": 3, "to_size": 5, "from_mode": null, "to_mode": null},
+        {"path": "part", "from_size": 6, "to_size": null, "from_mode": null, "to_mode": null},
+        {"path": "part/empty", "from_size": null, "to_size": 0, "from_mode": null, "to_mode": null},
     ]);
     assert_eq!(diff["files"], expected);
     assert_eq!(

@@ -159,10 +159,7 @@ fn a_repeated_pull_continues_with_what_has_arrived() {
         proxy.reset(&[ALL_BYTES * 3 / 4], true);
         let output = proxy.pull(&out, &[options, &["--timeout", "1s"]].concat());
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            stderr.contains("Repeat the command to continue"),
-            "{stderr}"
-        );
+        assert!(stderr.contains("Repeat the pull to continue"), "{stderr}");
         assert!(fs::read(out.join("large")).ok() == before);
 
         // What a power cut has damaged is fetched again.

@@ -4,8 +4,8 @@ use std::{fs, process::Output};
 
 use serde_json::{Value, json};
 
-use super::{Mixed, eventually_includes};
-use crate::common::{binary_path, program, text_at};
+use super::{Mixed, eventually_includes, unpacked};
+use crate::common::{Daemon, Start, binary_path, program, text_at};
 
 /// The command line of one build, on a repo in the test's folder.
 struct Shell<'a> {
@@ -46,10 +46,9 @@ impl Shell<'_> {
 }
 
 #[test]
+#[ignore = "needs a release's binary; tests/rigs/released.sh runs it"]
 fn backups_of_a_released_build_restore() {
-    let Some(mixed) = Mixed::new() else {
-        return;
-    };
+    let mixed = Mixed::new();
     let old = Shell {
         mixed: &mixed,
         program: &mixed.released,
@@ -112,5 +111,51 @@ fn backups_of_a_released_build_restore() {
     new.ok("repo gc");
     for (content, cid) in &files {
         assert_eq!(new.ok(&format!("--offline cat {cid}")), content.as_bytes());
+    }
+}
+
+#[test]
+fn a_released_backup_with_content_verifies_and_restores() {
+    let Some((dir, expected)) = unpacked("25a2ea12", &["backup"]) else {
+        return;
+    };
+    let answers = &expected["answers"];
+    let backup = dir.path().join("backup").display().to_string();
+    let master = Daemon::found(&dir.path().join("new"), &Start::in_namespace("restored"));
+
+    assert_eq!(
+        master.json(&["cluster", "backups", "verify", &backup]),
+        json!({"backups": 1, "bytes": 130_735, "damaged": [], "incomplete": []})
+    );
+    let restored = master.json(&["cluster", "restore", "--with-content", &backup]);
+    assert_eq!(restored["content"]["missing"], json!([]));
+    assert_eq!(restored["content"]["tokens"], json!(["app"]));
+
+    for (member, line) in [("m1", "dataset log weather"), ("m3", "model log forecast")] {
+        let args: Vec<_> = line.split(' ').chain(["--format", "json"]).collect();
+        let expected = &answers[format!("{member} {line}")];
+        eventually_includes(line, expected, || master.run(&args));
+    }
+
+    // In another cluster, the restoring master becomes the author of the records.
+    let mut found = answers["m1 meta query tag=report"].clone();
+    found["records"][0]["author"] = master.peer.as_str().into();
+    eventually_includes("the record", &found, || {
+        master.run(&["meta", "query", "tag=report", "--format", "json"])
+    });
+
+    // The other pins belong to a job, and have expired by now.
+    let released = answers["m1 cluster pin ls"]["pins"].as_array().unwrap();
+    let lasting = released.iter().filter(|pin| pin["expires_ms"].is_null());
+    let listed = master.json(&["cluster", "pin", "ls"]);
+    master.ok(&["repo", "gc"]);
+    for pin in lasting {
+        let keys = ["cid", "name", "labels", "owner"];
+        let is_same = |found: &Value| keys.iter().all(|key| found[key] == pin[key]);
+        assert!(
+            listed["pins"].as_array().unwrap().iter().any(is_same),
+            "{pin}"
+        );
+        master.ok(&["--offline", "dag", "export", &text_at(pin, "cid")]);
     }
 }

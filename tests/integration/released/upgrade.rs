@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use self::spread::Spread;
 use super::{Mixed, eventually_includes, has_current_level, includes, stop, voters};
-use crate::common::{Daemon, Start, binary_path, loudly, program, with_role};
+use crate::common::{Daemon, Start, binary_path, program, with_role};
 
-/// The first feature level with all that this test stores.
-const FIRST_LEVEL: u64 = 5;
+/// The feature level of the previous release.
+const RELEASED_LEVEL: u64 = 7;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -122,7 +122,6 @@ struct Stored {
     jobs: Vec<Value>,
     /// Paths, and the bytes that they lead to.
     files: Vec<(String, Vec<u8>)>,
-    /// `None` for a release without spread pins.
     spread: Option<Spread>,
 }
 
@@ -300,24 +299,10 @@ impl Stored {
 }
 
 #[test]
+#[ignore = "needs a release's binary; tests/rigs/released.sh runs it"]
 fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
-    let Some(mut mixed) = Mixed::new() else {
-        return;
-    };
-    if !program(&mixed.released)
-        .args(["dataset", "--help"])
-        .output()
-        .unwrap()
-        .status
-        .success()
-    {
-        return loudly("SKIPPED: this release has no named pins, datasets or detached jobs");
-    }
-
-    let has_privacy = mixed.has_privacy();
-    if has_privacy {
-        mixed.settings.extend(spread::SETTINGS);
-    }
+    let mut mixed = Mixed::new();
+    mixed.settings.extend(spread::SETTINGS);
 
     let mut members = vec![Member::released(&mixed, "m1", None)];
     // Six daemons that copy parts can starve the leader of a small machine.
@@ -334,14 +319,14 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     }
     let [m1, m2, m3, w1, w2, w3] = [0, 1, 2, 3, 4, 5];
     members[m1].wait_for_all();
-    let has_features = |status: &Value| status["feature_level"].as_u64() >= Some(FIRST_LEVEL);
+    let has_features = |status: &Value| status["feature_level"].as_u64() >= Some(RELEASED_LEVEL);
     let old_level = members[m1]
         .daemon
         .status_when("it has the release's level", has_features)["feature_level"]
         .take();
 
     let mut stored = Stored {
-        spread: has_privacy.then(|| Spread::new(&members[m1])),
+        spread: Some(Spread::new(&members[m1])),
         ..Stored::default()
     };
 

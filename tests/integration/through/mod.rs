@@ -135,7 +135,8 @@ fn start(
     let settings = format!(
         "storage: {{max: {mebibytes}MiB, reclaim_after: 1s}}\ndiscovery: {{mdns: false}}\n\
          gateway: {{address: '127.0.0.1:0', serve: cluster}}\n\
-         tasks: {{parallel: 4, handlers: ['head=/bin/sh {path}/program.sh']}}\n"
+         tasks: {{parallel: 4, handlers: \
+         {{head: {{command: [/bin/sh, {path}/program.sh], sandbox: false}}}}}}\n"
     );
     fs::write(&file, settings).unwrap();
 

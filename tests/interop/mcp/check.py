@@ -130,10 +130,11 @@ async def versions(client: Client) -> None:
         assert "acme/notes" in await refusal(client, "stat", path=absent)
 
     inputs = {"over": "dataset:acme/notes@best", "with": {"extra": "dataset://acme/notes/note%201.txt"}}
-    job = await answer(client, "run_job", kind="copy", push="dataset:copied", **inputs)
+    job = await answer(client, "run_job", kind="copy", glob=["note 2.txt"], push="dataset:copied", **inputs)
     while job["state"] in ("pending", "running"):
         job = await answer(client, "job_status", id=job["id"], wait_seconds=20)
     assert (await answer(client, "read_file", path="dataset:copied/extra"))["text"] == "note 1\n", job
+    assert [log["input"] for log in (await answer(client, "job_logs", id=job["id"]))["logs"]] == ["note 2.txt"]
 
 
 async def late_daemon() -> None:

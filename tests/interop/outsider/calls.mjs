@@ -10,7 +10,7 @@ const METADATA = '/ipfs-kit/metadata/1.0.0'
 const CLUSTER = '/ipfs-kit/cluster/1.0.0'
 const ROSTER = '/ipfs-kit/roster/1.0.0'
 export const FEEDS = ['/ipfs-kit/events/1.0.0', ROSTER]
-const LEVEL = 6
+const LEVEL = 7
 const REQUESTS = [{ pins: { group: null, since: 0, after: null } }, { tasks: { state: 'completed', after: null } }]
 /** A step of negentropy: the sender has no ID in the whole range. */
 const NO_IDS = Uint8Array.of(0x61, 0, 0, 2, 0)
@@ -97,7 +97,7 @@ export class Calls {
 
     for (const ask of REQUESTS) {
       await this.#callOnce(member, CLUSTER, { certificate: null, ask })
-      for (const version of ['1.1.0', '1.3.0', '1.4.0', '1.5.0']) {
+      for (const version of ['1.1.0', '1.3.0', '1.4.0', '1.5.0', '1.6.0']) {
         await this.#callOnce(member, `/ipfs-kit/cluster/${version}`, { level: LEVEL, call: { certificate, ask } })
       }
     }

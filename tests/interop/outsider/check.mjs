@@ -12,6 +12,7 @@ const fromAll = text => ['master', 'follower', 'worker', 'leecher'].map(name => 
 
 const TOPICS = ['gossip: name', 'gossip: parameter', 'gossip: CID', 'gossip GRAFT: name', 'gossip IWANT: name']
 const ANSWERS = [
+  ...fromAll('own topic: message'),
   ...WANTS.flatMap(({ channel }) => fromAll(`${channel}: ${channel.endsWith('HAVE') ? 'CID' : 'block'}`)),
   'DHT response GET_PROVIDERS: CID',
   'DHT response GET_VALUE: CID'
@@ -35,7 +36,7 @@ const CALLS = [
   '/ipfs-kit/events/1.0.0: CID',
   '/ipfs-kit/cluster/1.0.0: members',
   '/ipfs-kit/cluster/1.2.0: CID',
-  ...['1.1.0', '1.3.0', '1.4.0', '1.5.0'].map(version => `/ipfs-kit/cluster/${version}: parameter`)
+  ...['1.1.0', '1.3.0', '1.4.0', '1.5.0', '1.6.0'].map(version => `/ipfs-kit/cluster/${version}: parameter`)
 ]
 const isCall = finding => /^(\/ipfs-kit\/|metadata)/.test(finding)
 

@@ -52,6 +52,11 @@ class Member extends Daemon {
     return (await fetch(`${this.url}/api/v2/${route}`)).json()
   }
 
+  async metric (suffix) {
+    const page = await (await fetch(`${this.url}/metrics`)).text()
+    return Number(page.match(new RegExp(`^\\w*${suffix} (\\d+)`, 'm'))[1])
+  }
+
   async rpc (route, file) {
     const body = file && new FormData()
     body?.append('file', new Blob([file]))
@@ -70,7 +75,7 @@ export class Cluster {
   async found (mode, web) {
     this.master = await new Member(mode, 'master', web).start()
     // On a busy machine, the default timing would elect leaders all the time.
-    await this.master.run('cluster', 'init', '--timing', 'wan', ...mode === 'private' ? ['--private'] : [])
+    await this.master.run('cluster', 'init', '--timing', 'wan', ...mode === 'private' ? [] : ['--public'])
     const status = () => this.master.get('cluster/status')
     await until('the feature level', async () => (await status()).feature_level >= 6)
     if (mode === 'open') await this.master.run('cluster', 'config', 'propose', 'cluster.private_topics', 'false')

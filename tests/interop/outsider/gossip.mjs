@@ -6,6 +6,8 @@ import { fieldsOf, messagesOf, sendMessage } from './wire.mjs'
 const PROTOCOLS = ['1.3.0', '1.2.0', '1.1.0', '1.0.0'].map(version => `/meshsub/${version}`)
 /** How many of each member's latest messages are asked for. */
 const LATEST = 10
+/** More IDs than the members' own IDONTWANTs add to their metric during a flush. */
+const MARKER_IDS = Array.from({ length: 150 }, (_, number) => `marker-${number}`)
 
 export class Gossip {
   #streams = new Map()
@@ -33,6 +35,7 @@ export class Gossip {
     if (!topic.startsWith('ipfs-kit/')) {
       if (!this.#heardTopics.has(topic)) this.#sequences.set(author, sequence)
       this.#heardTopics.add(topic)
+      this.peer.recording.note('own topic', name, 'message')
       return
     }
 
@@ -68,17 +71,23 @@ export class Gossip {
     sendMessage(this.#streams.get(member), { 3: { 2: { 1: [...this.#sequences].flatMap(latest) } } })
   }
 
-  /** Returns when the member has read all that was sent, and its answers are here: a new public topic follows both. */
+  /**
+   * Returns when the member has read all that was sent, which its count of IDONTWANTs shows. Unless it is private, its
+   * answers are here too, because a message on a new topic follows them.
+   */
   async flush (member) {
     const topic = `public-${this.#flushes++}`
     const arg = `u${Buffer.from(topic).toString('base64url')}`
     const stream = this.#streams.get(member)
+    const markers = () => member.metric('gossipsub_idontwant_msgs_ids_total')
+    const isSubscribed = async () => (await member.rpc(`pubsub/peers?arg=${arg}`)).includes(this.peer.id)
 
-    sendMessage(stream, { 1: { 1: 1, 2: topic } })
-    await until(`a subscription at ${member.name}`, async () => (await member.rpc(`pubsub/peers?arg=${arg}`)).includes(this.peer.id))
+    const before = await markers()
+    sendMessage(stream, { 1: { 1: 1, 2: topic }, 3: { 5: { 1: MARKER_IDS } } })
+    await until(`a marker at ${member.name}`, async () => await markers() >= before + MARKER_IDS.length)
 
-    await member.rpc(`pubsub/pub?arg=${arg}`, 'for everyone')
-    await until(`a public message of ${member.name}`, () => this.#heardTopics.has(topic))
+    await member.rpc(`pubsub/pub?arg=${arg}`, 'for subscribers')
+    await until(`a public message of ${member.name}`, async () => this.#heardTopics.has(topic) || !await isSubscribed())
     sendMessage(stream, { 1: { 1: 0, 2: topic } })
   }
 }

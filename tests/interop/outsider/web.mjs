@@ -37,7 +37,9 @@ export class Web {
 
   /** Any status but 401 says something about the CID. */
   async #ask ({ name, gateway }, channel, cid, path, options) {
-    const response = await fetch(gateway + path, { redirect: 'manual', ...options })
+    // The members run as this user, who needs no token unless a proxy has forwarded the request.
+    const headers = { via: '1.1 outsider', ...options?.headers }
+    const response = await fetch(gateway + path, { redirect: 'manual', ...options, headers })
     const text = [...response.headers].join('\n') + Buffer.from(await response.arrayBuffer()).toString('latin1')
     this.recording.add(channel, name, Buffer.from(text.replaceAll(cid.toString(), ''), 'latin1'))
     if (response.status !== 401) this.recording.note(channel, name, `status ${response.status}`)

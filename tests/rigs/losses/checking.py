@@ -196,7 +196,7 @@ def a_check_over_http_reports_and_refuses_bad_shares(s3: Bucket) -> None:
     s3.delete(pack)
     node.start()
 
-    route = (node.api, "POST", "/api/v1/tiers/check")
+    route = (node.api, "POST", "/api/v2/tiers/check")
     headers = {"Content-Type": "application/json"}
     report = json.load(request(*route, '{"read_data": 100}', headers))
     assert missing_paths(report["affected"]) == {cid: [cid]} and report["damaged"][0]["blocks"] == 4, report

@@ -64,6 +64,20 @@ def a_recovery_says_that_the_list_of_pins_is_outdated(s3: Bucket) -> None:
     new.is_sound(listed, unlisted)
 
 
+@CASES.add
+def a_recovery_finds_the_pins_that_commands_have_changed(s3: Bucket) -> None:
+    node = Tiered(s3)
+    root = node.add_folder(["kept", "dropped"])
+    node.archive()
+    node.ok(f"pin add {root}/kept")
+    node.ok(f"pin rm {root}")
+
+    new = Tiered(s3, "new")
+    new.run("tier recover cold")
+    assert new.pins() == node.pins(), new.pins()
+    assert root not in new.pins()
+
+
 def with_lazy_entry(s3: Bucket) -> tuple[Tiered, str]:
     """A node whose files tree has the archived `/mine` and only the first block of `/lazy`, and the tree's CID."""
     node = Tiered(s3)
@@ -73,7 +87,7 @@ def with_lazy_entry(s3: Bucket) -> tuple[Tiered, str]:
 
     remote = add(node, FILE_BYTES, "--no-pin")
     node.ok(f"block rm {node.ok(f'refs {remote}')}")
-    node.ok(f"files cp /ipfs/{remote} /lazy")
+    node.ok(f"files cp --lazy /ipfs/{remote} /lazy")
     node.ok("tier archive --all")
 
     root = node.ok("files stat --hash /")
@@ -130,7 +144,7 @@ def a_restore_names_the_file_of_a_lost_pack_and_restores_the_rest(s3: Bucket) ->
     reads(node, f"{root}/dir/kept")
 
     node.start()
-    reply = request(node.api, "POST", "/api/v1/tiers/restore", json.dumps({"cids": [root]}), {"Content-Type": "application/json"})
+    reply = request(node.api, "POST", "/api/v2/tiers/restore", json.dumps({"cids": [root]}), {"Content-Type": "application/json"})
     error = reply.read().decode()
     assert reply.status >= 400 and f"{root}/dir/lost" in error and "dir/kept" not in error, error
 

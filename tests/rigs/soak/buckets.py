@@ -31,7 +31,7 @@ def bucket_of(node: Node) -> Bucket:
 
 def move(node: Node, direction: str, root: str) -> int:
     """Archives or restores a DAG, and returns the number of moved blocks."""
-    return node.post(f"/api/v1/tiers/{direction}", {"cids": [root]})["blocks"]
+    return node.post(f"tiers/{direction}", {"cids": [root]})["blocks"]
 
 
 def restore_task_results(node: Node) -> None:
@@ -125,7 +125,7 @@ class BucketFaults:
         is_sound(node)
 
     def has_no_packs(self, node: Node) -> None:
-        [tier] = node.get("/api/v1/tiers")["tiers"]
+        [tier] = node.get("tiers")["tiers"]
         expect(not tier["packs"], tier)
         left = [key for key in bucket_of(node).objects("", "") if key.endswith((".car", ".index")) and key not in self.written]
         expect(not left, f"its bucket has {left}")
@@ -135,7 +135,7 @@ def is_sound(node: Node) -> None:
     """Waits until a check of all archived data finds no fault."""
 
     def check() -> None:
-        report = node.post("/api/v1/tiers/check", {"read_data": 100})
+        report = node.post("tiers/check", {"read_data": 100})
         expect(not (report["damaged"] or report["affected"] or report["problems"]), report)
 
     until(f"check 1: a sound tier on {node}", check)

@@ -146,7 +146,7 @@ class Node:
     def add_tier(self, s3: Bucket) -> None:
         bucket = s3.new_bucket()
         tier = {"name": "cold", "url": f"s3://{bucket.bucket}", "endpoint": bucket.endpoint, "region": "garage"}
-        until(f"a tier on {self}", lambda: self.post("/api/v1/tiers", tier))
+        until(f"a tier on {self}", lambda: self.post("tiers", tier))
         self.bucket = bucket
 
     def send(self, how: signal.Signals) -> None:
@@ -247,7 +247,7 @@ class Cluster:
     def found_alone(self, disk_bytes: int, is_private: bool) -> None:
         self.masters.append(self.add_node(disk_bytes))
         # On a busy machine, the default timing would elect leaders all the time.
-        self.masters[0].post("cluster/init", {"timing": "wan"} | ({"private": True} if is_private else {}))
+        self.masters[0].post("cluster/init", {"timing": "wan", "private": is_private})
         self.manage("config", key="pins.repair_delay", value="2")
         self.manage("config", key="pins.min_copies", value=str(COPIES))
 

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ipfs_kit_common::base::{Cid, Role};
 use serde_json::json;
+
+use ipfs_kit_base::{Cid, Role};
 
 use super::{health, holds, tasks};
 use crate::{
@@ -40,6 +41,10 @@ pub async fn check(world: &World, chance: &mut Chance) {
         }
     }
 
+    let are_undrained = async || undrain_all(world).await;
+    world
+        .eventually("no member is drained", REPAIR_TIME, are_undrained)
+        .await;
     remove_users_content(world).await;
     check_recovery(world, chance).await;
 
@@ -48,7 +53,20 @@ pub async fn check(world: &World, chance: &mut Chance) {
     world.history.borrow().save();
 
     remove_clusters_content(world).await;
+    leave_spare_content(world, chance).await;
     check_space(world, chance).await;
+}
+
+async fn undrain_all(world: &World) -> Reply<()> {
+    let master = &world.members[0];
+    let status = master.get("/api/v2/cluster/status", &[]).await?;
+    for member in list(&status["members"]) {
+        if member["state"] == "draining" {
+            let request = json!({"member": member["peer"]});
+            master.post("/api/v2/cluster/undrain", request).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn check_recovery(world: &World, chance: &mut Chance) {
@@ -140,7 +158,7 @@ async fn remove_restored_pins(world: &World, master: &Member) -> Reply<()> {
 
     let listed = holds::listed_pins(master).await?;
     for root in listed.intersection(&replaced) {
-        let request = json!({"cids": [root]});
+        let request = json!({"cids": [root], "all": true});
         master.post("/api/v2/cluster/pins/rm", request).await?;
     }
     Ok(())
@@ -214,10 +232,34 @@ async fn remove_pins(master: &Member, owner: &str) -> Reply<()> {
     let listed = master.get("/api/v2/cluster/pins", &query).await?;
     let pins = listed["pins"].as_array().cloned().unwrap_or_default();
     for pin in &pins {
-        let request = json!({"cids": [pin["cid"]], "owner": pin["owner"]});
+        let request = json!({"cids": [pin["cid"]], "owner": pin["owner"], "all": true});
         master.post("/api/v2/cluster/pins/rm", request).await?;
     }
     require(pins.is_empty(), || listed.to_string())
+}
+
+/// Pins and removes so much that the smallest member needs its space back. The users' collections
+/// have left too little.
+async fn leave_spare_content(world: &World, chance: &mut Chance) {
+    let writers = world.members.iter().filter(|it| it.role() != Role::Leecher);
+    let smallest = writers.min_by_key(|it| it.plan.disk_bytes).unwrap();
+    let bytes = smallest.plan.disk_bytes * (105 - USABLE_PERCENT) / 100;
+    let folder = world.library.folder(bytes, chance).await;
+    let root = &folder.dag.root;
+
+    let pin = async || {
+        pins::add(world, smallest, &folder).await?;
+        let request = json!({"cids": [root]});
+        smallest.post("/api/v2/cluster/pins", request).await?;
+        pins::remove_local_pin(world, smallest, root).await
+    };
+    world
+        .eventually("a last pin is added", REPAIR_TIME, pin)
+        .await;
+
+    let blocks = &folder.dag.blocks;
+    world.ledger.borrow_mut().cluster_blocks.extend(blocks);
+    remove_clusters_content(world).await;
 }
 
 /// No user collects garbage here: the cluster's former content must go by itself.

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipfs_kit_common::base::{Cid, Role};
+use ipfs_kit_base::Role;
 
-use super::holds::{self, Hold};
+use super::holds::{self, Hold, cluster_holders};
 use crate::{
     chance::Chance,
     kernel::now,
@@ -12,9 +12,10 @@ use crate::{
     world::{World, require},
 };
 
-const INTERVAL: Duration = Duration::from_secs(10);
-/// How long the cluster may take to notice a problem.
-const NOTICE_TIME: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_secs(5);
+/// How long the cluster may take to notice that a member is away, and that copies are missing.
+const ABSENCE_NOTICE_TIME: Duration = Duration::from_secs(18);
+const COPIES_NOTICE_TIME: Duration = Duration::from_secs(60);
 
 /// Asks a master from time to time, until the run closes.
 pub async fn run(world: &World, mut chance: Chance) {
@@ -27,19 +28,20 @@ pub async fn run(world: &World, mut chance: Chance) {
             continue;
         }
         holds::check_listing(world, master).await;
+        holds::note_replicated(world, master).await;
 
         let is_healthy = is_healthy(master).await.is_ok();
         world.count("Healthy", is_healthy);
         let problems = if is_healthy {
             problems(world)
         } else {
-            Vec::new()
+            BTreeMap::new()
         };
 
-        unnoticed.retain(|problem, _| problems.contains(problem));
-        for problem in problems {
+        unnoticed.retain(|problem, _| problems.contains_key(problem));
+        for (problem, notice_time) in problems {
             let since = *unnoticed.entry(problem.clone()).or_insert(now());
-            if now() > since + NOTICE_TIME {
+            if now() > since + notice_time {
                 violation!("the cluster has been healthy since {since:?}, though {problem}");
             }
         }
@@ -51,24 +53,20 @@ pub async fn is_healthy(master: &Member) -> Reply<()> {
     require(status["healthy"] == true, || status["warnings"].to_string())
 }
 
-fn problems(world: &World) -> Vec<String> {
-    let members = world.members.iter();
-    let away = members.filter(|member| member.is_away.get() && member.role() != Role::Leecher);
-    let mut problems: Vec<String> = away
-        .map(|member| format!("{} is away", member.name()))
-        .collect();
+/// Each problem, with the time within which it has to be noticed.
+fn problems(world: &World) -> BTreeMap<String, Duration> {
+    let mut problems = BTreeMap::new();
+    for member in &world.members {
+        if member.is_away.get() && member.role() != Role::Leecher {
+            problems.insert(format!("{} is away", member.name()), ABSENCE_NOTICE_TIME);
+        }
+    }
 
-    let ledger = world.ledger.borrow();
-    problems.extend(
-        ledger
-            .cluster_holds()
-            .filter_map(|hold| has_copies(world, hold).err()),
-    );
-    problems.extend(
-        ledger
-            .cluster_holds()
-            .filter_map(|hold| has_zones(world, hold).err()),
-    );
+    for hold in world.ledger.borrow().cluster_holds() {
+        let lacks = [has_copies(world, hold), has_zones(world, hold)];
+        let lacks = lacks.into_iter().filter_map(Result::err);
+        problems.extend(lacks.map(|problem| (problem, COPIES_NOTICE_TIME)));
+    }
     problems
 }
 
@@ -92,8 +90,4 @@ fn has_zones(world: &World, hold: &Hold) -> Reply<()> {
     require(!has_choice || has_two(), || {
         format!("{} is in one zone", hold.dag.root)
     })
-}
-
-fn cluster_holders<'a>(world: &'a World, block: &'a Cid) -> impl Iterator<Item = &'a Member> {
-    holds::holders(world, block).filter(|member| member.role() != Role::Leecher)
 }

@@ -1,10 +1,11 @@
 //! The holds that users were promised. No deletion takes the last copy of a block that one of them
-//! needs, and no pin ends early.
+//! needs, or the second one that the cluster has made, and no pin ends early.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ipfs_kit_common::base::Cid;
 use tokio::sync::mpsc;
+
+use ipfs_kit_base::{Cid, Role};
 
 use crate::{
     chance::Chance,
@@ -44,6 +45,10 @@ pub struct Hold {
     pub owner: Owner,
     pub needed_until: Duration,
     pub expires: Option<Duration>,
+    /// The host of the master or worker that added it. It keeps it until two others have it.
+    pub uploader: Option<usize>,
+    /// Whether the cluster has reported its two copies, since the last loss of a disk.
+    is_replicated: bool,
     acknowledged: Duration,
     /// Whether a user is building on it, so that no other may remove it.
     is_borrowed: bool,
@@ -58,6 +63,8 @@ impl Hold {
             owner,
             needed_until: Duration::MAX,
             expires: None,
+            uploader: None,
+            is_replicated: false,
             acknowledged: now(),
             is_borrowed: false,
             may_be_replaced: false,
@@ -108,6 +115,7 @@ pub fn acknowledge(world: &World, mut hold: Hold) {
         ledger.cluster_blocks.extend(&hold.dag.blocks);
     }
     hold.acknowledged = now();
+    hold.is_replicated = false;
     ledger.holds.push(hold);
 }
 
@@ -162,9 +170,13 @@ impl Ledger {
         self.holds.clear();
     }
 
-    pub fn forget_local_pins(&mut self, member: &Member) {
+    pub fn note_wipe(&mut self, member: &Member) {
         self.holds
             .retain(|hold| hold.owner != Owner::Member(member.host));
+        for hold in &mut self.holds {
+            hold.uploader = None;
+            hold.is_replicated = false;
+        }
     }
 
     /// Up to `count` pins without an expiry, which stay until [`Ledger::give_back`].
@@ -228,6 +240,55 @@ pub async fn check_deletions(world: &World, mut deletions: mpsc::Receiver<Deleti
                     "{name} has deleted the last copy of {block}, below {owner:?} {}",
                     dag.root
                 );
+            }
+
+            let keeps_two = hold.is_replicated || hold.uploader == Some(member.host);
+            let others = cluster_holders(world, &block).filter(|it| it.host != member.host);
+            if keeps_two
+                && !hold.may_be_replaced
+                && member.role() != Role::Leecher
+                && others.count() < 2
+            {
+                violation!(
+                    "{name} has deleted the second copy of {block}, below {owner:?} {}",
+                    dag.root
+                );
+            }
+        }
+    }
+}
+
+/// The masters and workers among the [`holders`].
+pub fn cluster_holders<'a>(world: &'a World, block: &'a Cid) -> impl Iterator<Item = &'a Member> {
+    holders(world, block).filter(|member| member.role() != Role::Leecher)
+}
+
+/// Notes which pins the cluster reports with their two copies.
+pub async fn note_replicated(world: &World, master: &Member) {
+    // Until a wiped member is replaced, its copies may still be reported.
+    let has_all_disks = || world.members.iter().all(Member::has_joined);
+    let is_due = |hold: &Hold| hold.owner == Owner::Pin && !hold.is_replicated;
+    let roots = Vec::from_iter(
+        world
+            .ledger
+            .borrow()
+            .needed()
+            .filter(|hold| is_due(hold))
+            .map(|hold| hold.dag.root.clone()),
+    );
+
+    for root in roots {
+        let had_all_disks = has_all_disks();
+        let began = now();
+        let status = master
+            .get("/api/v2/cluster/pins/status", &[("cid", &root)])
+            .await;
+        let Ok(status) = status else { return };
+
+        if status["complete"].as_u64() >= Some(2) && had_all_disks && has_all_disks() {
+            for hold in &mut world.ledger.borrow_mut().holds {
+                hold.is_replicated |=
+                    is_due(hold) && hold.dag.root == root && hold.acknowledged <= began;
             }
         }
     }

@@ -1,5 +1,6 @@
 //! What must be true. The checks know only what the users were told and what the stores contain.
 
+pub mod attempts;
 pub mod ending;
 pub mod health;
 pub mod history;

@@ -8,11 +8,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use ipfs_kit_common::base::Cid;
-use ipfs_kit_server::{
-    http::{Client, client::AddOptions},
-    node::Node,
-};
+use ipfs_kit_base::Cid;
+use ipfs_kit_client::{AddOptions, Client};
+use ipfs_kit_node::Node;
 
 use crate::{chance::Chance, checks::holds::block_key, member::kubo, world::text};
 

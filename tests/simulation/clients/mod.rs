@@ -7,8 +7,12 @@ pub mod registers;
 pub mod versions;
 pub mod work;
 
-use ipfs_kit_common::base::Role;
+use std::time::Duration;
+
 use serde_json::json;
+use tokio::time::sleep;
+
+use ipfs_kit_base::Role;
 
 use crate::{
     chance::Chance,
@@ -17,6 +21,8 @@ use crate::{
     plan::MIB,
     world::{World, list, require},
 };
+
+const UNDRAIN_RETRIES: usize = 24;
 
 /// From this size on, a pin on the simulation's small disks is spread in parts.
 const SPREAD_BYTES: u64 = 17 * MIB;
@@ -31,6 +37,8 @@ pub enum Call {
     Gather,
     /// The same by `cluster pin update`.
     Update,
+    /// Pins the content of another pin briefly, with one copy.
+    PinAgain,
     /// Removes a pin or a version, and sometimes brings it back.
     Unpin,
     Push,
@@ -38,22 +46,28 @@ pub enum Call {
     Collect,
     /// Adds much on one member, for a while.
     Fill,
+    /// Drains a member for a while, and collects its garbage meanwhile.
+    Drain,
+    /// Several tasks at once.
     Task,
+    SlowTask,
     Job,
     /// Pushes, tags and looks up versions of one small model.
     Version,
 }
 
 impl Call {
-    pub const OPTIONAL: [Call; 11] = [
+    pub const OPTIONAL: [Call; 13] = [
         Call::ExpiringPin,
         Call::Gather,
         Call::Update,
+        Call::PinAgain,
         Call::Unpin,
         Call::Push,
         Call::Pull,
         Call::Collect,
         Call::Fill,
+        Call::Drain,
         Call::Task,
         Call::Job,
         Call::Version,
@@ -62,11 +76,16 @@ impl Call {
 
 /// Makes the plan's calls one after another, until the run closes.
 pub async fn run(world: &World, mut chance: Chance) {
-    let longest_pause = 30.max(world.plan.duration.as_secs() / 100);
+    let longest_pause = 10.max(world.plan.duration.as_secs() / 100);
     while world.pause(chance.seconds(1, longest_pause)).await {
         let call = chance.pick(&world.plan.calls);
         let member = match call {
-            Call::Gather | Call::Update | Call::Unpin | Call::Push => world.any_writer(&mut chance),
+            Call::Gather
+            | Call::Update
+            | Call::PinAgain
+            | Call::Unpin
+            | Call::Push
+            | Call::Drain => world.any_writer(&mut chance),
             _ => world.any_member(&mut chance),
         };
         if !member.is_running() {
@@ -101,6 +120,7 @@ async fn make(world: &World, call: Call, member: &Member, chance: &mut Chance) -
             pins::pin(world, member, bytes, Some(lifetime), chance).await
         }
         Call::Gather => pins::gather(world, member, chance).await,
+        Call::PinAgain => pins::pin_again(world, member, chance).await,
         Call::Update => pins::update(world, member, chance).await,
         Call::Unpin if chance.percent(50) => pins::remove_and_undo(world, member, chance).await,
         Call::Unpin => pins::remove_any(world, member, chance).await,
@@ -109,9 +129,11 @@ async fn make(world: &World, call: Call, member: &Member, chance: &mut Chance) -
             versions::push_dataset(world, member, bytes, chance).await
         }
         Call::Pull => pins::pull_any(world, member, chance).await,
-        Call::Collect => collect(world, member).await,
+        Call::Collect => collect(member).await,
         Call::Fill => pins::fill(world, member, chance).await,
-        Call::Task => work::submit_task(world, member, chance).await,
+        Call::Drain => drain(world, member, chance).await,
+        Call::Task => work::submit_tasks(world, member, chance).await,
+        Call::SlowTask => work::submit_slow_task(world, member).await,
         Call::Job => work::submit_job(world, member, chance).await,
         Call::Version => versions::use_model(world, chance).await,
     }
@@ -133,19 +155,52 @@ async fn room_for_content(world: &World, chance: &mut Chance) -> Reply<u64> {
     Ok(bytes)
 }
 
-/// `repo gc`. A leecher that is away from its cluster deletes what its user says, with a warning,
-/// so that user waits for the end of a fault.
-async fn collect_locally(world: &World, member: &Member) -> Reply<String> {
-    let may_be_away = member.role() == Role::Leecher && !world.is_calm_since(now());
-    require(!may_be_away, || "the leecher may be away".into())?;
-
+async fn collect_locally(member: &Member) -> Reply<String> {
     let removed = member.kubo("/api/v0/repo/gc", &[]).await?;
     Ok(format!("{} blocks", removed.len()))
 }
 
-async fn collect(world: &World, member: &Member) -> Reply<String> {
+/// Collects again and again, so that a hold which ends too early loses its blocks.
+async fn keep_collecting(world: &World, member: &Member, times: usize) {
+    for _ in 0..times {
+        let _ = collect_locally(member).await;
+        world.pause(Duration::from_millis(700)).await;
+    }
+}
+
+/// The end of the run undrains a member that stays drained.
+async fn drain(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    require(!world.is_draining.replace(true), || {
+        "another member is being drained".into()
+    })?;
+
+    let request = json!({"member": member.peer().to_string()});
+    let master = world.any_master(chance);
+    let drained = master.post("/api/v2/cluster/drain", request.clone()).await;
+    if drained.is_ok() {
+        keep_collecting(world, member, 10).await;
+    }
+
+    // That master may be gone by now. A master that stayed drained would never vote again.
+    let mut undrained = master
+        .post("/api/v2/cluster/undrain", request.clone())
+        .await;
+    for _ in 0..UNDRAIN_RETRIES {
+        if undrained.is_ok() || member.role() != Role::Master {
+            break;
+        }
+        sleep(Duration::from_secs(5)).await;
+        let other = world.any_master(chance);
+        undrained = other.post("/api/v2/cluster/undrain", request.clone()).await;
+    }
+
+    world.is_draining.set(false);
+    drained.and(undrained).map(|_| "drained for a while".into())
+}
+
+async fn collect(member: &Member) -> Reply<String> {
     if member.role() != Role::Master {
-        return collect_locally(world, member).await;
+        return collect_locally(member).await;
     }
 
     let reply = member.post("/api/v2/cluster/gc", json!({})).await?;

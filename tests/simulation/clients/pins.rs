@@ -2,11 +2,13 @@
 
 use std::{fs, time::Duration};
 
-use ipfs_kit_common::base::Role;
 use serde_json::json;
+
+use ipfs_kit_base::Role;
 
 use super::content::{Dag, Folder, recursive};
 use crate::{
+    aims::Moment,
     chance::Chance,
     checks::holds::{self, Hold, Owner, block_key},
     kernel::now,
@@ -73,11 +75,17 @@ pub async fn pin(
     };
     let pinned = writer.post(PINS, request).await;
     if pinned.is_ok() {
+        hold.uploader = (writer.host == member.host).then_some(member.host);
         holds::acknowledge(world, hold);
     }
 
     let unpinned = remove_local_pin(world, member, root).await;
     pinned.and(unpinned)?;
+
+    world.aim.offer(Moment::Upload, member);
+    if chance.percent(40) {
+        super::keep_collecting(world, member, 4).await;
+    }
     Ok(format!("{root}, {bytes} bytes, lifetime {lifetime:?}"))
 }
 
@@ -97,9 +105,33 @@ pub async fn gather(world: &World, member: &Member, chance: &mut Chance) -> Repl
         world.ledger.borrow_mut().release(root, &Owner::Pin);
     }
     member
-        .post("/api/v2/cluster/pins/rm", json!({"cids": roots}))
+        .post(
+            "/api/v2/cluster/pins/rm",
+            json!({"cids": roots, "all": true}),
+        )
         .await?;
     Ok(format!("{root} of {roots:?}"))
+}
+
+/// Pins the content of another pin briefly and with one copy, and may remove that pin again. The
+/// first pin must not notice, whichever member made it.
+pub async fn pin_again(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let parts = world.ledger.borrow_mut().borrow_pins(1, chance);
+    let root = &parts.first().ok_or("there is no pin")?.root;
+
+    let calling = async {
+        let request = json!({"cids": [root], "name": "brief", "expire_in": "20s", "copies": 1});
+        member.post(PINS, request).await?;
+        if chance.percent(50) {
+            let request = json!({"cids": [root], "name": "brief"});
+            member.post("/api/v2/cluster/pins/rm", request).await?;
+        }
+        Ok(root.clone())
+    };
+    let outcome = calling.await;
+
+    world.ledger.borrow_mut().give_back(&parts);
+    outcome
 }
 
 /// Moves a pin to a folder that contains its content.
@@ -112,7 +144,7 @@ pub async fn update(world: &World, member: &Member, chance: &mut Chance) -> Repl
         world.ledger.borrow_mut().may_be_replaced(old);
         (
             "/api/v2/cluster/pins/update",
-            json!({"from": old, "to": root}),
+            json!({"from": old, "to": root, "name": ""}),
         )
     };
     let root = pin_folder_of(world, member, &parts, request).await;
@@ -177,7 +209,7 @@ pub async fn remove_any(world: &World, member: &Member, chance: &mut Chance) -> 
 /// Removes a pin or a version, and regrets it. The content may be gone by then, but a restore that
 /// succeeds is a promise again.
 pub async fn remove_and_undo(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
-    let hold = remove(world, member, chance).await?;
+    let mut hold = remove(world, member, chance).await?;
     let root = hold.dag.root.clone();
     tokio::time::sleep(chance.seconds(1, 60)).await;
 
@@ -200,6 +232,7 @@ pub async fn remove_and_undo(world: &World, member: &Member, chance: &mut Chance
         world.ledger.borrow_mut().replaced_roots.insert(root);
         return Err(error);
     }
+    hold.uploader = None;
     holds::acknowledge(world, hold);
     Ok(format!("{root} is back"))
 }
@@ -214,7 +247,10 @@ async fn remove(world: &World, member: &Member, chance: &mut Chance) -> Reply<Ho
             let request = json!({"kind": "dataset", "reference": reference});
             ("/api/v2/registry/rm", request)
         }
-        _ => ("/api/v2/cluster/pins/rm", json!({"cids": [dag.root]})),
+        _ => (
+            "/api/v2/cluster/pins/rm",
+            json!({"cids": [dag.root], "all": true}),
+        ),
     };
     member.post(route, request).await?;
     note!("{} is removed", dag.root);
@@ -249,6 +285,6 @@ pub async fn fill(world: &World, member: &Member, chance: &mut Chance) -> Reply<
         remove_local_pin(world, member, &folder.dag.root).await?;
     }
 
-    super::collect_locally(world, member).await?;
+    super::collect_locally(member).await?;
     added.map(|()| format!("{bytes} bytes"))
 }

@@ -1,9 +1,12 @@
 //! Clients that write and read one setting on the masters throughout the run. They show whether the
 //! cluster takes changes, and give Porcupine its longest history.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use crate::{
+    aims::Moment,
     chance::Chance,
     checks::history::Operation,
     kernel::now,
@@ -27,6 +30,10 @@ pub async fn run(world: &World, mut chance: Chance) {
             (write(world, first).await, read(world, second).await)
         };
 
+        if written.is_ok() && world.aim.is_at(Moment::Change) {
+            race_with_new_leader(world, first, &mut chance).await;
+        }
+
         for (what, master, reply) in [("change", first, written), ("read", second, read)] {
             world.count(format!("Setting {what}"), reply.is_ok());
             if let Err(error) = reply
@@ -38,6 +45,22 @@ pub async fn run(world: &World, mut chance: Chance) {
                 );
             }
         }
+    }
+}
+
+/// Has the leader cut off, and asks it for what its successor has changed meanwhile.
+async fn race_with_new_leader(world: &World, master: &Member, chance: &mut Chance) {
+    let status = master.get("/api/v2/cluster/status", &[]).await;
+    let Some(leader) = status.ok().and_then(|it| world.member_with(&it["leader"])) else {
+        return;
+    };
+    world.aim.offer(Moment::Change, leader);
+
+    let mut others = Vec::from_iter(world.masters());
+    others.retain(|other| other.host != leader.host);
+    world.pause(Duration::from_millis(100)).await;
+    if write(world, chance.pick(&others)).await.is_ok() {
+        let _ = read(world, leader).await;
     }
 }
 

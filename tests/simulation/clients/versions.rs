@@ -1,8 +1,9 @@
 //! Calls of the registry: large versions of a dataset, which come and go, and small versions of a
 //! model, whose numbers and alias Porcupine checks.
 
-use ipfs_kit_server::api::PushOptions;
 use serde_json::json;
+
+use ipfs_kit_client::api::PushOptions;
 
 use super::pins;
 use crate::{
@@ -29,7 +30,10 @@ pub async fn push_dataset(
 ) -> Reply<String> {
     let folder = world.library.folder(bytes, chance).await;
     let path = folder.path.clone();
-    let options = PushOptions::default().cache_folder(world.library.new_path());
+    // Each version has other files.
+    let options = PushOptions::default()
+        .force(true)
+        .cache_folder(world.library.new_path());
     let pushing =
         member.call(|client| async move { client.datasets().push(DATASET, path, options).await });
 
@@ -45,16 +49,20 @@ pub async fn push_dataset(
 
 /// Several calls at once, on different members, so that they race.
 pub async fn use_model(world: &World, chance: &mut Chance) -> Reply<String> {
-    let calls = (0..4).map(|_| chance.fork()).map(async |mut chance| {
-        let writer = world.any_writer(&mut chance);
-        let reader = world.any_member(&mut chance);
-        match chance.below(4) {
-            0 => push_model(world, writer, &mut chance).await,
-            1 => tag_model(world, writer, &mut chance).await,
-            2 => look_up(world, reader, Some(ALIAS)).await,
-            _ => look_up(world, reader, None).await,
-        }
-    });
+    // Two of them are always pushes.
+    let kinds = [0, 0, chance.below(4), chance.below(4)];
+    let calls = kinds
+        .map(|kind| (kind, chance.fork()))
+        .map(async |(kind, mut chance)| {
+            let writer = world.any_writer(&mut chance);
+            let reader = world.any_member(&mut chance);
+            match kind {
+                0 => push_model(world, writer, &mut chance).await,
+                1 => tag_model(world, writer, &mut chance).await,
+                2 => look_up(world, reader, Some(ALIAS)).await,
+                _ => look_up(world, reader, None).await,
+            }
+        });
 
     let replies = futures::future::join_all(calls).await;
     let summary = format!("{replies:?}");
@@ -134,7 +142,9 @@ async fn look_up(world: &World, member: &Member, alias: Option<&str>) -> Reply<S
     let began = now();
     let query = [("kind", "model"), ("arg", &reference)];
     let version = member.get("/api/v2/registry/version", &query).await?;
-    require(version["stale"] == false, || "the reply is stale".into())?;
+    if version["stale"] != false {
+        violation!("{reference} was looked up without the leader");
+    }
 
     let number = version["version"].as_u64().unwrap();
     world

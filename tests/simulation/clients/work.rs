@@ -1,14 +1,45 @@
-//! Calls that submit tasks and detached jobs of the built-in kinds.
+//! Calls that submit tasks and detached jobs.
 
-use serde_json::json;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
 
 use crate::{
+    aims::Moment,
     chance::Chance,
+    checks::attempts,
     member::{Member, Reply},
     world::{World, text},
 };
 
-pub async fn submit_task(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+/// Submits several tasks of the built-in kinds at once, so that they share log entries.
+pub async fn submit_tasks(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    let count = chance.scale(1, 12);
+    let requests = Vec::from_iter((0..count).map(|_| any_task(world, chance)));
+    let replies = join_all(requests.into_iter().map(|it| submit(world, member, it))).await;
+    let ids: Vec<String> = replies.into_iter().collect::<Reply<_>>()?;
+    Ok(ids.join(" "))
+}
+
+/// Submits a task that takes seconds, and shows its worker to the aimed faults.
+pub async fn submit_slow_task(world: &World, member: &Member) -> Reply<String> {
+    let id = submit(world, member, json!({"kind": attempts::KIND})).await?;
+
+    for _ in 0..5 {
+        if !world.aim.is_at(Moment::Attempt) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        let status = member.get("/api/v2/tasks/status", &[("id", &id)]).await?;
+        if let Some(worker) = world.member_with(&status["worker"]) {
+            world.aim.offer(Moment::Attempt, worker);
+        }
+    }
+    Ok(id)
+}
+
+fn any_task(world: &World, chance: &mut Chance) -> Value {
     let input = world.ledger.borrow().any_cluster_dag(chance);
     let mut request = match input {
         Some(input) if chance.percent(60) => {
@@ -17,7 +48,10 @@ pub async fn submit_task(world: &World, member: &Member, chance: &mut Chance) ->
         _ => json!({"kind": "noop"}),
     };
     request["direct"] = chance.percent(50).into();
+    request
+}
 
+async fn submit(world: &World, member: &Member, request: Value) -> Reply<String> {
     let id = text(&member.post("/api/v2/tasks", request).await?["id"]);
     world.tasks.borrow_mut().accepted_task(id.clone());
     Ok(id)

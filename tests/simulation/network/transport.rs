@@ -12,7 +12,6 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use ipfs_kit_network::net::Backend;
 use libp2p::{
     Multiaddr, PeerId, Transport,
     core::{
@@ -22,6 +21,8 @@ use libp2p::{
     multiaddr::Protocol,
 };
 use tokio::{sync::oneshot, time::sleep};
+
+use ipfs_kit_net::Backend;
 
 use super::{connection::Muxer, network};
 

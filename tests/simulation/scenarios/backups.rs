@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use ipfs_kit_common::base::{Cid, cid};
-use ipfs_kit_server::node::backup::{BackupCall, WantedBlocks};
 use tokio::time::sleep;
+
+use ipfs_kit_base::{Cid, cid};
+use ipfs_kit_node::backup::{BackupCall, WantedBlocks};
 
 use super::scenario;
 use crate::{

@@ -3,6 +3,7 @@
 mod backups;
 mod new_key;
 mod strays;
+mod tasks;
 
 use std::time::Duration;
 
@@ -443,7 +444,7 @@ fn a_leecher_keeps_the_only_source_of_a_pin_while_its_link_is_full() {
 }
 
 #[test]
-fn a_leecher_deletes_without_an_answer_only_when_it_is_away() {
+fn a_leecher_keeps_what_it_has_added_until_the_leader_answers() {
     scenario(Plan::quiet(3, 0, 1), async |world| {
         let leecher = world.member("leecher1");
         let folder = world.library.folder(1_000, &mut Chance::new(1)).await;
@@ -463,7 +464,8 @@ fn a_leecher_deletes_without_an_answer_only_when_it_is_away() {
         for master in world.masters() {
             master.kill();
         }
-        leecher.kubo("/api/v0/repo/gc", &[]).await.unwrap();
-        assert!(!folder.dag.blocks.iter().any(|block| leecher.stores(block)));
+        let error = leecher.kubo("/api/v0/repo/gc", &[]).await.unwrap_err();
+        assert!(error.contains("only the leader knows"), "{error}");
+        assert!(folder.dag.blocks.iter().all(|block| leecher.stores(block)));
     });
 }

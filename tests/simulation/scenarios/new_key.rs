@@ -135,7 +135,7 @@ fn copies_tasks_and_jobs_continue_under_a_new_key() {
             let pinning = pins::pin(world, master, 2 * MIB, None, &mut chance);
             pinning.await.unwrap();
             for submitter in [master, leecher] {
-                let task = work::submit_task(world, submitter, &mut chance);
+                let task = work::submit_tasks(world, submitter, &mut chance);
                 task.await.unwrap();
                 let job = work::submit_job(world, submitter, &mut chance);
                 job.await.unwrap();

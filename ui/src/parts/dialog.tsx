@@ -38,6 +38,19 @@ export function perform(action: Promise<unknown>, done: string) {
   )
 }
 
+/** A button for an action that must not run twice, however often it is clicked. */
+export function ActionButton(props: { run: () => Promise<unknown>; done: string; children: ComponentChildren }) {
+  const isBusy = useRef(false)
+  const onClick = ({ detail }: MouseEvent) => {
+    // The second click of a double click may come after the action has ended.
+    if (isBusy.current || detail > 1) return
+    isBusy.current = true
+    const action = props.run().finally(() => (isBusy.current = false))
+    perform(action, props.done)
+  }
+  return <button onClick={onClick}>{props.children}</button>
+}
+
 /** The state of a form that runs `action`. */
 export function useForm(action: (values: Values) => Promise<void>) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({})
@@ -139,7 +152,7 @@ export function Field({ name, label, hint, value, required, type, options, sugge
         </select>
       )
     if (type === 'lines') return <textarea {...common} rows={2} />
-    if (type === 'number') return <input {...common} type="number" min={1} />
+    if (type === 'number') return <input {...common} type="number" min={1} defaultValue={value} />
     if (type === 'password') return <input {...common} type="password" autocomplete="current-password" />
     return (
       <>

@@ -169,7 +169,9 @@ export function Network() {
                   can('admin') &&
                   (({ id, score }) =>
                     score ? (
-                      <IconButton label={`Ban ${nameOf(id)}`} icon={Ban} onClick={() => ban(id, nameOf(id))} />
+                      !members.some(({ peer }) => peer === id) && (
+                        <IconButton label={`Ban ${nameOf(id)}`} icon={Ban} onClick={() => ban(id, nameOf(id))} />
+                      )
                     ) : (
                       <IconButton label={`Unban ${nameOf(id)}`} icon={Undo2} onClick={() => unban(id)} />
                     )),

@@ -128,6 +128,7 @@ class IPFSClient(Base):
     peers = _call(AsyncIPFSClient.peers)
     cluster_add = _call(AsyncIPFSClient.cluster_add)
     cluster_pin = _call(AsyncIPFSClient.cluster_pin)
+    cluster_pin_update = _call(AsyncIPFSClient.cluster_pin_update)
     cluster_pins = _iterate(AsyncIPFSClient.cluster_pins)
     cluster_unpin = _call(AsyncIPFSClient.cluster_unpin)
     cluster_status = _call(AsyncIPFSClient.cluster_status)

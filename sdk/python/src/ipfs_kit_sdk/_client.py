@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypedDict, Unpack
 
-from . import _address, _content, _daemon, _records, _samples
-from ._form import Content, Form, hidden_files_warning
+from . import _address, _content, _copies, _daemon, _records, _samples
+from ._form import Content, Form
 from ._io import AsyncIO, BlockingIO
 from ._jobs import task_params
 from ._map import MapCalls
@@ -60,6 +60,8 @@ class Base:
             raise ValueError("pass api_url or repo, not both")
         if api_url is not None and not api_url:
             raise ValueError("api_url names no node")
+        if repo == "":
+            raise ValueError("repo names no folder")
         if not 0 < timeout <= 86_400:
             raise ValueError("timeout is in seconds, above 0 and at most a day")
         if api_url is None and repo is None:
@@ -71,7 +73,8 @@ class Base:
         if nodes:
             _daemon.warn_unused(settings)
 
-        tokens = _tokens(token, nodes)
+        # The token of the variables belongs to the address that `repo` has overruled.
+        tokens = _tokens("" if token is None and repo is not None and env("IPFS_KIT_API_URL") else token, nodes)
         self._session = Session(io, nodes or partial(_daemon.locate, folder, start, settings), tokens, timeout, None if nodes else folder)
         self._copy = partial(type(self), api_url, token=token, ca_file=ca_file, timeout=timeout, repo=repo and folder, start=start)
 
@@ -92,7 +95,10 @@ def _tokens(given: str | Sequence[str] | None, nodes: list[_address.Address]) ->
         if not nodes or len(given) != len(nodes):
             raise ValueError("a list of tokens needs one for each address of api_url")
         return dict(zip(nodes, map(_checked, given), strict=True))
-    token = given or os.environ.get("IPFS_KIT_API_TOKEN", "")
+    if given is not None:
+        return _checked(given)
+
+    token = os.environ.get("IPFS_KIT_API_TOKEN", "")
     if not token and (file := os.environ.get("IPFS_KIT_API_TOKEN_FILE")):
         # PowerShell redirects output as UTF-16, and some editors add a byte order mark.
         saved = Path(file).read_bytes()
@@ -105,6 +111,10 @@ def _checked(token: str) -> str:
     if not (token.isascii() and token.isprintable()):
         raise ValueError("a token is one line of ASCII, as 'ipfs-kit auth create' prints it")
     return token
+
+
+def _given(body: Mapping[str, object]) -> Json:
+    return {key: value for key, value in body.items() if value is not None}
 
 
 class AsyncIPFSClient(Base, MapCalls):
@@ -129,16 +139,13 @@ class AsyncIPFSClient(Base, MapCalls):
     # Content
 
     async def add(self, content: Content, *, pin: bool = True, hidden: bool = False, cid_version: int | None = None) -> Json:
-        """Stores bytes, a file, a folder or a stream, and returns `{"cid": …}`.
-
-        A `str` is a path if that exists, else text. Encode text from others, so that it cannot name a local file.
-        """
+        """Stores bytes, a file, a folder or a stream, and returns `{"cid": …}`. A `str` is a path."""
         form = Form(content, hidden)
         query = {"pin": pin, "cid-version": cid_version, "roots-only": True}
         reply = await self._session.call(Request("POST /api/v0/add", query, form=form, repeatable=form.repeatable))
 
-        if form.left_out:
-            warnings.warn(hidden_files_warning(form.left_out), stacklevel=2)
+        for warning in form.warnings():
+            warnings.warn(warning, stacklevel=2)
         return {"cid": reply["Hash"]}
 
     async def get(self, path: str, *, offset: int = 0, length: int | None = None) -> bytes:
@@ -231,10 +238,13 @@ class AsyncIPFSClient(Base, MapCalls):
 
     # Cluster
 
-    async def cluster_add(self, content: Content, *, hidden: bool = False, **options: Unpack[PinOptions]) -> Json:
-        """`add`, then `cluster_pin`. The node keeps its own pin, which protects the content until it is copied."""
+    async def cluster_add(self, content: Content, *, hidden: bool = False, wait: bool = True, **options: Unpack[PinOptions]) -> Json:
+        """`add`, then `cluster_pin`, and waits for the copies. The node keeps its own pin, which protects the content until then."""
         added = await self.add(content, hidden=hidden)
         await self.cluster_pin(added["cid"], **options)
+
+        if wait:
+            await _copies.wait_for(self._session, added["cid"])
         return added
 
     async def cluster_pin(
@@ -246,30 +256,52 @@ class AsyncIPFSClient(Base, MapCalls):
         labels: Mapping[str, str] | None = None,
         expire_in: str | None = None,
     ) -> Json:
-        """Pins in the cluster. Copies follow; `cluster_status` can wait for them."""
-        cid = (await _content.stat(self._session, path))["cid"] if "/" in path or is_reference(path) else path
+        """Pins in the cluster, and never renames, shortens or weakens a pin. Copies follow; `cluster_status` can wait for them."""
+        cid = await self._root(path)
         body = {"cids": [cid], "copies": replication_factor, "name": name, "labels": labels and dict(labels), "expire_in": expire_in}
-        given = {key: value for key, value in body.items() if value is not None}
-        return await self._session.call(Request("POST /api/v2/cluster/pins", body=given, repeatable=True))
+        return await self._change_pins(Request("POST /api/v2/cluster/pins", body=_given(body), repeatable=True))
+
+    async def cluster_pin_update(
+        self,
+        path: str,
+        *,
+        name: str | None = None,
+        rename: str | None = None,
+        replication_factor: int | None = None,
+        labels: Mapping[str, str] | None = None,
+        expire_in: str | None = None,
+    ) -> Json:
+        """Changes your pin of a path, or the one with that `name`. `expire_in` may be "never"."""
+        body: Json = {"from": await self._root(path), "name": name, "rename": rename, "copies": replication_factor}
+        body |= {"labels": labels and dict(labels), "expire_in": expire_in}
+        return await self._change_pins(Request("POST /api/v2/cluster/pins/update", body=_given(body)))
+
+    async def cluster_unpin(self, path: str, *, name: str | None = None, all: bool = False) -> Json:
+        """Removes your pin of a path, the one with that `name`, or `all`. If only others pin it, it raises `ConflictError`."""
+        body = {"cids": [await self._root(path)], "name": name, "all": all or None}
+        return await self._change_pins(Request("POST /api/v2/cluster/pins/rm", body=_given(body)))
+
+    async def _root(self, path: str) -> str:
+        return (await _content.stat(self._session, path))["cid"] if "/" in path or is_reference(path) else path
+
+    async def _change_pins(self, request: Request) -> Json:
+        reply = await self._session.call(request)
+        for note in reply.get("notes", ()):
+            warnings.warn(note, stacklevel=2)
+        return reply
 
     def cluster_pins(self, *, name: str | None = None, labels: Mapping[str, str] | None = None) -> AsyncGenerator[Json]:
         """The cluster's pins that have the name, or begin as `PREFIX*`, and all the labels."""
         query = {"details": True, "name": name, "label": [f"{key}={value}" for key, value in (labels or {}).items()]}
         return self._session.pages(Request("GET /api/v2/cluster/pins", query), "pins")
 
-    async def cluster_unpin(self, path: str) -> Json:
-        """Removes a pin of the cluster."""
-        path = await Resolver().resolve(self._session, path)
-        return await self._session.call(Request("POST /api/v0/cluster/pin/rm", {"arg": path}))
-
     async def cluster_status(self, cid: str | None = None, *, wait: float = 0) -> Json:
-        """The cluster's health; or the copies of a pin, after up to `wait` seconds for their minimum."""
+        """The cluster's health; or the copies of a pin, after up to `wait` seconds for as many as the live members can keep."""
         if cid is None:
             if wait:
                 warnings.warn("wait is ignored without a cid: it waits for the copies of a pin", stacklevel=2)
             return await self._session.call(Request("GET /api/v2/cluster/status"))
-        query = {"cid": cid, "wait_ms": round(wait * 1000) or None}
-        return await self._session.call(Request("GET /api/v2/cluster/pins/status", query, unlimited=wait > self._session.timeout))
+        return await _copies.status(self._session, cid, wait)
 
     async def cluster_peers(self) -> list[Json]:
         """The masters and workers."""
@@ -377,9 +409,9 @@ class AsyncIPFSClient(Base, MapCalls):
 
     # Metadata
 
-    async def add_record(self, record: Mapping[str, Any]) -> Json:
-        """Replaces the node's record about `record["cid"]`. Keys that are no fields become properties."""
-        reply = await self._session.call(Request("POST /api/v2/meta", body={"records": [_records.record(record)]}))
+    async def add_record(self, record: Mapping[str, Any], *, replace: bool = False) -> Json:
+        """Sets these keys in the node's record about `record["cid"]`; `replace` removes the others. Unknown keys become properties."""
+        reply = await self._session.call(Request("POST /api/v2/meta", body={"records": [_records.record(record)], "replace": replace}))
         return dict(reply["records"][0])
 
     async def get_records(self, cid: str) -> list[Json]:

@@ -1,7 +1,26 @@
 """Turns a list of samples into columns, for both frameworks."""
 
 from collections.abc import Callable, Mapping
+from ctypes import c_float
 from typing import Any
+
+# From here on, float32 lacks some whole numbers.
+FLOAT32_EXACT = 2**24
+
+
+def check_float32(name: str, values: Any) -> None:
+    """Refuses a number that would lose more than the end of its fraction, as IDs and timestamps do."""
+    if hasattr(values, "tolist"):
+        values = values.tolist()
+
+    if isinstance(values, list | tuple):
+        for value in values:
+            check_float32(name, value)
+    elif isinstance(values, int | float) and abs(values) > FLOAT32_EXACT and (rounded := c_float(values).value) != values:
+        raise ValueError(
+            f"{values} in {name or 'a sample'} would become {rounded:.0f} as float32; scale it with transform=,"
+            " or move it to a key that has only whole numbers"
+        )
 
 
 def collate(batch: list[Any], stack: Callable[[str, list[Any]], Any], name: str = "") -> Any:

@@ -23,6 +23,12 @@ async def entries(session: Session, cid: str) -> list[Json]:
     return [{"name": e["Name"], "cid": e["Hash"], "size": e["Size"], "type": ENTRY_TYPES.get(e["Type"], "unknown")} for e in links]
 
 
+async def describe(session: Session, path: str, select: str) -> list[Json]:
+    """The node at a path ("itself"), or its "links". Names are percent-encoded."""
+    request = Request("POST /api/v2/entries", {"timeout": duration(session.timeout)}, {"path": path, "select": select}, repeatable=True)
+    return [entry async for entry in session.lines(request)]
+
+
 async def stream(session: Session, path: str, offset: int, length: int | None) -> AsyncGenerator[bytes]:
     path = await Resolver().resolve(session, path)
     if path.startswith(("/ipns/", "ipns://")):

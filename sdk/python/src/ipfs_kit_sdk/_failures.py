@@ -2,29 +2,25 @@
 
 import re
 import shlex
-from contextlib import suppress
 
 from ._form import name_some
-from ._session import Json, Request, Session
-from .errors import IPFSError, TaskError
-
-# How much of the end of a log is fetched from a daemon that does not send it with the job.
-MAX_LOG_BYTES = 16 << 10
+from ._session import Json, Session
+from .errors import TaskError
 
 _PROGRAM = "ipfs-kit "
 # Colours and cursor movements; titles and links; other escape sequences; remaining control characters.
 _TERMINAL_CODES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b\n]*(\x07|\x1b\\)|\x1b[ -/]*[0-~]|[\0-\x08\v\f\x0e-\x1f\x7f-\x9f]")
 
 
-async def job_error(session: Session, summary: str, job: Json) -> TaskError:
+def job_error(session: Session, summary: str, job: Json) -> TaskError:
     """Explains the first failed task of the job, if it has one."""
-    error = TaskError(plain(summary), job)
+    error = TaskError(_plain(summary), job)
     if not job["failed"]:
         return error
 
     task = job["failed"][0]
     error.files = _failed_files(task)
-    error.log = task.get("log") or await _fetch_log(session, task["id"])
+    error.log = task.get("log") or ""
     error.repeat = _with_flags(task["repeat"], session.command_flags()) if task.get("repeat") else None
 
     paragraphs = [str(error)]
@@ -40,7 +36,7 @@ async def job_error(session: Session, summary: str, job: Json) -> TaskError:
     return error
 
 
-def plain(text: str) -> str:
+def _plain(text: str) -> str:
     """Without colours, and with only the last frame of each progress bar."""
     lines = _TERMINAL_CODES.sub("", text).split("\n")
     return "\n".join(line.rstrip("\r").rpartition("\r")[2] for line in lines)
@@ -58,26 +54,3 @@ def _with_flags(command: str, flags: list[str]) -> str:
     if not (flags and command.startswith(_PROGRAM)):
         return command
     return f"{_PROGRAM}{shlex.join(flags)} {command.removeprefix(_PROGRAM)}"
-
-
-async def _fetch_log(session: Session, task: str | None) -> str:
-    """Empty if the task's worker no longer answers, or the token may not read logs."""
-    with suppress(IPFSError):
-        return plain(await _log_tail(session, task)) if task else ""
-    return ""
-
-
-async def _log_tail(session: Session, task: str) -> str:
-    page = await session.call(Request("GET /api/v2/tasks/output", {"id": task}))
-    text = ""
-    if (skipped := page["printed"] - MAX_LOG_BYTES) > 0:
-        text = f"[{skipped} earlier bytes are left out]\n"
-        query = {"id": task, "attempt": page["attempt"], "offset": skipped}
-        page = await session.call(Request("GET /api/v2/tasks/output", query))
-
-    # A page ends where one of the daemon's log files does.
-    text += str(page["text"])
-    if page["next"] < page["printed"]:
-        query = {"id": task, "attempt": page["attempt"], "offset": page["next"]}
-        text += str((await session.call(Request("GET /api/v2/tasks/output", query)))["text"])
-    return text

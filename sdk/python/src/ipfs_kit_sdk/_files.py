@@ -1,7 +1,10 @@
 """The open files of the file systems."""
 
+import dis
+import io
+import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Buffer, Callable
 from functools import partial
 from typing import IO, Any
 
@@ -55,10 +58,25 @@ class Reader(AbstractBufferedFile):  # type: ignore[misc]
         return bytes(self.fs.client.get(self.details["cid"], offset=start, length=end - start))
 
 
+def _failure_of_exiting_block() -> BaseException | None:
+    """The exception for which a `with` statement of this thread is calling `__exit__` now.
+
+    `sys.exception()` alone is also set in an `except` clause, where a file may be closed in order to keep it.
+    """
+    failure = sys.exception()
+    if failure is None or failure.__traceback__ is None:
+        return None
+
+    handler = failure.__traceback__.tb_frame
+    instruction = dis.opname[handler.f_code.co_code[handler.f_lasti]]
+    return failure if instruction == "WITH_EXCEPT_START" else None
+
+
 class Writer(AbstractBufferedFile):  # type: ignore[misc]
     """Collects the bytes in a temporary file, so that the node's file changes at once or not at all."""
 
     def __init__(self, fs: Any, path: str, mode: str, store: Callable[[IO[bytes]], None], **options: Any) -> None:
+        self._failure_at_open = _failure_of_exiting_block()
         super().__init__(fs, path, mode, **options)
         self._store = store
         self._spool = tempfile.SpooledTemporaryFile(self.blocksize)
@@ -67,6 +85,13 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         if failure:
             self.discard()
         self.close()
+
+    def close(self) -> None:
+        # The wrappers of text mode, `fsspec.open` and pandas close the file without passing on the failure of their block.
+        failure = _failure_of_exiting_block()
+        if not self.closed and failure is not None and failure is not self._failure_at_open:
+            self.discard()
+        super().close()
 
     def _upload_chunk(self, final: bool = False) -> None:
         self._spool.write(self.buffer.getvalue())
@@ -82,3 +107,26 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
     def discard(self) -> None:
         self._spool.close()
         self.closed = True
+
+
+class Compressor(io.BufferedIOBase):
+    """Closes a file with its codec. fsspec leaves that to the garbage collector, which stores the file late and hides errors."""
+
+    def __init__(self, file: Writer, codec: IO[bytes]) -> None:
+        self._file = file
+        self._codec = codec
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Buffer) -> int:
+        return self._codec.write(data)
+
+    def tell(self) -> int:
+        return self._codec.tell()
+
+    def close(self) -> None:
+        if not self.closed:
+            super().close()
+            with self._file:
+                self._codec.close()

@@ -8,7 +8,7 @@ import warnings
 from pathlib import Path
 
 from . import _daemon
-from ._form import Form, hidden_files_warning
+from ._form import Form
 from ._references import is_reference, is_stored
 from ._session import Json, Request, Session
 from .errors import InvalidError, OfflineError
@@ -55,8 +55,8 @@ async def send(session: Session, source: Source, hidden: bool) -> str:
     query = {"pin": False, "roots-only": True, "for-push": True}
     added = await session.call(Request("POST /api/v0/add", query, form=form, repeatable=True))
 
-    if form.left_out:
-        warnings.warn(f"{path}: {hidden_files_warning(form.left_out)}", stacklevel=2)
+    for warning in form.warnings():
+        warnings.warn(f"{path}: {warning}", stacklevel=2)
     return str(added["Hash"])
 
 

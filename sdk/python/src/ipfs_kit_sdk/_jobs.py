@@ -43,7 +43,9 @@ class JobOptions(TypedDict, total=False):
 
 
 def task_params(params: Mapping[str, object] | None, needs: Sequence[str]) -> dict[str, str]:
-    return _records.texts(params) | ({"ipfs-kit.needs": " ".join(words(needs))} if needs else {})
+    """`None` means that a parameter is absent, as `null` does for `task batch`."""
+    given = {name: value for name, value in (params or {}).items() if value is not None}
+    return _records.texts(given) | ({"ipfs-kit.needs": " ".join(words(needs))} if needs else {})
 
 
 def _job(kind: str | None, over: Source | None, options: JobOptions) -> Json:
@@ -85,7 +87,7 @@ class JobCalls:
                     _warn_of_notes(done)
                     if failed := done["failed"]:
                         summary = f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}"
-                        raise await job_error(self._session, summary, done)
+                        raise job_error(self._session, summary, done)
                     return dict(done)
                 if progress and "progress" in line:
                     progress(line["progress"])
@@ -118,7 +120,7 @@ class JobCalls:
                 _warn_of_notes(job)
                 return job
             if job["state"] in ("failed", "cancelled"):
-                raise await job_error(self._session, f"job {id} did not complete: {job['error'] or job['state']}", job)
+                raise job_error(self._session, f"job {id} did not complete: {job['error'] or job['state']}", job)
             if progress:
                 progress(job)
             if time.monotonic() >= deadline:
@@ -130,7 +132,7 @@ class JobCalls:
 
     async def retry_job(self, id: str, *, from_scratch: bool = False) -> Json:
         """Continues a failed or cancelled job; `from_scratch` discards its results so far."""
-        return await self._session.call(Request("POST /api/v2/jobs/retry", {"id": id, "from_scratch": from_scratch or None}))
+        return await self._session.call(Request("POST /api/v2/jobs/retry", {"id": id, "from_scratch": from_scratch}))
 
     async def remove_job(self, id: str) -> None:
         """Removes an ended job, and releases its input and results."""
@@ -138,13 +140,22 @@ class JobCalls:
 
     def jobs(self, state: str | None = None, *, foreground: bool = False) -> AsyncGenerator[Json]:
         """The submitted jobs, the newest first. `foreground` adds the node's latest jobs of `run_job`, `map` and `job run`."""
-        query = {"state": state, "foreground": True} if foreground else {"state": state}
-        return self._session.pages(Request("GET /api/v2/jobs", query), "jobs")
+        return self._session.pages(Request("GET /api/v2/jobs", {"state": state, "foreground": foreground}), "jobs")
 
     def job_tasks(self, id: str, state: str | None = None) -> AsyncGenerator[Json]:
         """A job's tasks, in the order of their submission."""
         return self._session.pages(Request("GET /api/v2/jobs/tasks", {"id": id, "state": state}), "tasks")
 
-    def job_logs(self, id: str, *, follow: bool = False) -> AsyncGenerator[Json]:
-        """What a job's tasks have printed, as `text`."""
-        return self._session.lines(Request("GET /api/v2/jobs/logs", {"id": id, "follow": follow}, unlimited=follow))
+    async def job_logs(self, id: str, *, follow: bool = False) -> AsyncGenerator[Json]:
+        """What a job's tasks have printed, as `text`. If some logs cannot be read, `OfflineError` follows the others."""
+        request = Request("GET /api/v2/jobs/logs", {"id": id, "follow": follow}, unlimited=follow)
+        unread = []
+        async with aclosing(self._session.lines(request)) as lines:
+            async for line in lines:
+                if line.get("error"):
+                    unread.append(line["error"])
+                else:
+                    yield line
+
+        if unread:
+            raise OfflineError(f"failed to read {len(unread)} of the logs of job {id}, the first with: {unread[0]}")

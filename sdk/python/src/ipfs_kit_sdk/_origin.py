@@ -47,7 +47,7 @@ class Origin:
     def save(self, version: Json, *, path: str = "", is_pushed: bool = False) -> None:
         name = version["reference"].partition("@")[0]
         base = {key: version[key] for key in ("reference", "id", "cid")}
-        base |= {"path": path, "has_executables": version.get("has_executables", False), "is_pushed": is_pushed, "is_replaced": False}
+        base |= {"path": path, "has_executables": version["has_executables"], "is_pushed": is_pushed, "is_replaced": False}
         self._stored |= {"last": name, "inode": self._inode}
         self._stored["versions"][name] = base
 

@@ -7,15 +7,19 @@ from typing import Any
 import torch
 from torch.utils.data import DataLoader, IterableDataset, default_collate, get_worker_info
 
-from ._collate import collate
+from ._collate import FLOAT32_EXACT, check_float32, collate
 from .loader import IPFSDataLoader
 
 
 def _stack(name: str, values: list[Any]) -> Any:
-    if isinstance(values[0], list | int | float):
-        # JSON may write 1.0 as 1.
-        return torch.tensor(values, dtype=torch.float32 if name == "features" else None)
-    return default_collate(values)
+    if not isinstance(values[0], list | int | float):
+        return default_collate(values)
+
+    # JSON may write 1.0 as 1.
+    tensor = torch.tensor(values, dtype=torch.float32 if name == "features" else None)
+    if tensor.dtype == torch.float32 and (tensor.abs() >= FLOAT32_EXACT).any():
+        check_float32(name, values)
+    return tensor
 
 
 class _Batches(IterableDataset):  # type: ignore[misc]

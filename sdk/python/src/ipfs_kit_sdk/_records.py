@@ -27,6 +27,11 @@ def text(value: object) -> str:
         return format(Decimal(str(value)), "f")
     if isinstance(value, date):
         return value.isoformat()
+    if isinstance(value, bytes | bytearray):
+        raise TypeError(f"{value!r:.50} is no text; decode it, or add it and pass its CID")
+    # The text of a long array has only its ends.
+    if getattr(value, "ndim", 0) and hasattr(value, "tolist"):
+        value = value.tolist()
     return json.dumps(value, ensure_ascii=False) if isinstance(value, bool | list | tuple | dict) else str(value)
 
 
@@ -59,6 +64,8 @@ def _flatten(values: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str,
 def query(conditions: Conditions) -> str:
     if isinstance(conditions, str):
         return conditions
+    if absent := [name for name, _, value in conditions if value is None]:
+        raise TypeError(f"the condition on {absent[0]!r} compares with None, which no record stores")
     return "[" + ", ".join(f"({_quote(name)}, {_quote(sign)}, {_quote(text(value))})" for name, sign, value in conditions) + "]"
 
 

@@ -30,20 +30,27 @@ class Resolver:
 
     def __init__(self) -> None:
         self._names: dict[str, set[str]] = {}
-        self._cids: dict[tuple[str, str], str] = {}
+        self._versions: dict[tuple[str, str], Json] = {}
 
     async def resolve(self, session: Session, text: str) -> str:
         """`CID/PATH` of a reference; any other text as it is."""
-        if not (prefix := _PREFIX.match(text)):
+        if not (located := await self.locate(session, text)):
             return text
+        version, path = located
+        return f"{version['cid']}{path}"
+
+    async def locate(self, session: Session, text: str) -> tuple[Json, str] | None:
+        """The version of a reference, and the path after it."""
+        if not (prefix := _PREFIX.match(text)):
+            return None
 
         kind = prefix[1]
         rest = text[prefix.end() :].rstrip("/")
         reference = await self._without_path(session, kind, rest)
-        if (kind, reference) not in self._cids:
+        if (kind, reference) not in self._versions:
             version = await session.call(Request("GET /api/v2/registry/version", {"kind": kind, "arg": reference}))
-            self._cids.setdefault((kind, reference), warned(version)["cid"])
-        return self._cids[kind, reference] + rest.removeprefix(reference)
+            self._versions.setdefault((kind, reference), warned(version))
+        return self._versions[kind, reference], rest.removeprefix(reference)
 
     async def _without_path(self, session: Session, kind: str, text: str) -> str:
         if "/" not in text.partition("@")[0]:

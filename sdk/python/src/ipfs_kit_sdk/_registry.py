@@ -39,8 +39,8 @@ class AsyncRegistry:
     ) -> Json:
         """Makes a local folder or file, or stored content, the next version, once it has its copies. Symbolic links are followed.
 
-        A folder that lacks the changes of a later version raises `ConflictError`, unless you `force` it. `ignore` has rules as in
-        .gitignore, after those of the folder's .ipfsignore. The name remembers a `chunker`, such as "buzhash",
+        A folder that would undo the changes of others raises `ConflictError`, unless you `force` it. `ignore` has rules as in
+        .gitignore, which beat the folder's .ipfsignore files. The name remembers a `chunker`, such as "buzhash",
         and the number of `copies` in the cluster.
         """
         if (path is None) == (cid is None):
@@ -50,17 +50,11 @@ class AsyncRegistry:
             raise ValueError(f"metrics are finite numbers: {numbers}")
 
         version: Json = {"name": name, "message": message, "metrics": numbers, "params": _records.texts(params)}
-        version |= {"sources": words(sources), "aliases": words(aliases)}
-        if chunker:
-            version["chunker"] = chunker
-        if copies is not None:
-            version["copies"] = copies
-        body: Json = {"kind": self._kind, "content": cid, "version": version}
-        if not wait:
-            body["no_wait"] = True
+        version |= {"sources": words(sources), "aliases": words(aliases), "chunker": chunker or None, "copies": copies}
+        body: Json = {"kind": self._kind, "content": cid, "version": version, "no_wait": not wait}
 
         if path is None:
-            return warned(await _push.commit(self._session, body, {}))
+            return warned(await _push.commit(self._session, body))
         rules = [ignore] if isinstance(ignore, str) else ignore
         return warned(await _push.local_path(self._session, body, Path(path), hidden=hidden, ignore=rules, force=force))
 
@@ -114,7 +108,7 @@ class AsyncRegistry:
     async def rm(self, reference: str, *, all: bool = False, force: bool = False) -> list[Json]:
         """Removes `NAME@VERSION`, or `all` versions of a name, and returns them. Only `force` removes one that has an alias."""
         body = {"kind": self._kind, "reference": reference, "all": all, "force": force}
-        return list((await self._call(Request("POST /api/v2/registry/rm", body=body)))["removed"])
+        return list((await self._call(Request("POST /api/v2/registry/rm", body=body, unlimited=all)))["removed"])
 
     async def removed(self) -> list[Json]:
         """The removed versions, the last removed first. Their files may be gone."""

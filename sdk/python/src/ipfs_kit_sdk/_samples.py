@@ -5,7 +5,7 @@ import tempfile
 import warnings
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from functools import partial
-from itertools import accumulate, pairwise
+from itertools import accumulate, chain, pairwise
 from typing import IO
 
 from . import _content
@@ -22,15 +22,22 @@ GROUP_BYTES = 4 << 20
 
 async def listing(session: Session, root: str) -> list[File]:
     """The files below a folder, sorted by path."""
+    files, others, _ = await tree(session, root)
+    if others:
+        warnings.warn(f"left out symbolic links and other entries of {root} that are not files: {name_some(others)}", stacklevel=2)
+    return files
+
+
+async def tree(session: Session, root: str) -> tuple[list[File], list[str], list[str]]:
+    """As `listing`, the paths of entries such as symbolic links, and those of empty folders."""
     files: list[File] = []
-    left_out: list[str] = []
+    others: list[str] = []
+    empty_folders: list[str] = []
     async for page in session.lines(Request("GET /api/v2/samples", {"arg": root, "timeout": duration(session.timeout)})):
         files += zip(page["paths"], page["cids"], page["sizes"], strict=True)
-        left_out += page.get("left_out", ())
-
-    if left_out:
-        warnings.warn(f"left out symbolic links and other entries of {root} that are not files: {name_some(left_out)}", stacklevel=2)
-    return sorted(files)
+        others += page.get("left_out", ())
+        empty_folders += page.get("empty_folders", ())
+    return sorted(files), others, empty_folders
 
 
 def groups(files: Sequence[File]) -> Iterator[Sequence[File]]:
@@ -45,8 +52,9 @@ def groups(files: Sequence[File]) -> Iterator[Sequence[File]]:
         yield files[first:]
 
 
-def has_replaced_names(files: Sequence[File]) -> bool:
-    return any("\N{REPLACEMENT CHARACTER}" in name for name, _, _ in files)
+def has_replaced_names(files: Sequence[File], folders: Sequence[str] = ()) -> bool:
+    names = chain((name for name, _, _ in files), folders)
+    return any("\N{REPLACEMENT CHARACTER}" in name for name in names)
 
 
 async def spool_archive(session: Session, root: str, spool: IO[bytes]) -> None:

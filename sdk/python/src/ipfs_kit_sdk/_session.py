@@ -1,8 +1,9 @@
 """Sends requests: chooses the node, repeats what is safe to repeat, and turns failures into errors."""
 
 import json
+import os
 import time
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -44,6 +45,10 @@ KINDS = {
 }
 # For the replies of proxies, which have no kind.
 STATUSES = {401: "denied", 403: "denied", 413: "invalid", 429: "busy", 502: "offline", 503: "offline", 504: "timeout"}
+# The revision of the API that this client is written for.
+API_REVISION = 1
+# The statuses for a route, a method or a key that a daemon does not know.
+_UNKNOWN_STATUSES = (400, 404, 405)
 
 
 @dataclass
@@ -103,13 +108,15 @@ class Session:
         return {
             "IPFS_KIT_API_URL": _api_url(node),
             "IPFS_KIT_API_TOKEN": self._token(node),
+            "IPFS_KIT_API_TOKEN_FILE": "",
             "IPFS_KIT_API_CA_FILE": self.io.ca_file or "",
         }
 
     def command_flags(self) -> list[str]:
         """The flags with which a pasted command reaches the node that answered last. They have no token."""
         if self._repo:
-            return [] if self._repo == Path(DEFAULT_REPO).expanduser() else ["--repo", str(self._repo)]
+            is_redirected = os.environ.get("IPFS_KIT_API_URL") or os.environ.get("IPFS_KIT_PATH")
+            return [] if self._repo == Path(DEFAULT_REPO).expanduser() and not is_redirected else ["--repo", str(self._repo)]
         return ["--api-url", _api_url(self._current)] if self._current else []
 
     async def pages(self, request: Request, key: str) -> AsyncGenerator[Json]:
@@ -151,7 +158,7 @@ class Session:
                     counts.waited_seconds += time.monotonic() - began
                     async with aclosing(self._body(response)) as pieces:
                         if not response.is_success:
-                            raise _refusal(response.status_code, b"".join([piece async for piece in pieces]))
+                            raise _refusal(response.status_code, response.headers, b"".join([piece async for piece in pieces]))
                         if not request.first_node:
                             self._current = node
                         if whole:
@@ -259,10 +266,13 @@ def decode(body: bytes) -> Any:
         raise errors.IPFSError(f"the reply is not that of an ipfs-kit API: {body[:200]!r}") from None
 
 
-def _refusal(status: int, body: bytes) -> errors.IPFSError:
+def _refusal(status: int, headers: Mapping[str, str], body: bytes) -> errors.IPFSError:
     try:
         reply = json.loads(body)
         kind, message = reply["Kind"], reply["Message"]
     except ValueError, KeyError, TypeError:
         kind, message = STATUSES.get(status), f"status {status}: {body[:200].decode(errors='replace')}"
+    else:
+        if status in _UNKNOWN_STATUSES and int(headers.get("x-api-revision", 0)) < API_REVISION:
+            message += "; the daemon is of an earlier release than this client: upgrade it"
     return KINDS.get(kind, errors.IPFSError)(message)

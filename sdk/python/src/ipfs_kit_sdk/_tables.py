@@ -54,6 +54,6 @@ def records(rows: list[Json]) -> pa.Table:
 
 def state(**rows: list[Json]) -> dict[str, pa.Table]:
     for task in rows["tasks"]:
-        if task["state"] == "completed" and task.get("changed_ms"):
+        if task["state"] == "completed" and task["changed_ms"]:
             task["duration_ms"] = task["changed_ms"] - task["accepted_ms"]
     return {name: pa.Table.from_pylist(rows[name], schema) for name, schema in STATE.items()}

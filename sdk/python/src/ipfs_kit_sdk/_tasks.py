@@ -121,8 +121,8 @@ class TaskCalls:
         try:
             if calls:
                 await self._exchange(submissions, waits)
-        except errors.InvalidError, errors.DeniedError, errors.NotFoundError:
-            # An earlier release lacks the route, and one wrong call must not fail the others.
+        except errors.InvalidError, errors.DeniedError:
+            # One wrong call must not fail the others, so each sends a request of its own.
             failure = None
         except errors.IPFSError as error:
             failure = error

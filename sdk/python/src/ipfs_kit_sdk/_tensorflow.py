@@ -4,13 +4,16 @@ from typing import Any
 
 import tensorflow as tf
 
-from ._collate import collate
+from ._collate import FLOAT32_EXACT, check_float32, collate
 from .loader import IPFSDataLoader
 
 
 def _stack(name: str, values: list[Any]) -> Any:
     # JSON may write 1.0 as 1.
-    return tf.convert_to_tensor(values, dtype_hint=tf.float32 if name == "features" else None)
+    tensor = tf.convert_to_tensor(values, dtype_hint=tf.float32 if name == "features" else None)
+    if tensor.dtype == tf.float32 and (abs(tensor.numpy()) >= FLOAT32_EXACT).any():
+        check_float32(name, values)
+    return tensor
 
 
 def dataset(loader: IPFSDataLoader) -> Any:

@@ -2,7 +2,9 @@
 
 import json
 import os
+import re
 import tempfile
+import warnings
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from pathlib import Path
@@ -10,15 +12,17 @@ from typing import Any, Self
 
 from . import _records
 from ._blocking import IPFSClient
+from ._form import Content
 from ._functions import Function, Requirements
 from ._io import finish
 from ._session import Json, Request
 
-__all__ = ["IPFSKit"]
+__all__ = ["IPFSKit", "IPFSSimpleAPI"]
 
 # The task of a registered function is a detached job over this one file, whose ID gets this prefix.
 _PAYLOAD_FILE = "task.json"
 _JOB_PREFIX = "job:"
+_LIKE_A_PATH = re.compile(r"(\.{0,2}|~)/[\w. /-]{1,255}|[\w./-]{1,255}\.[A-Za-z]\w{0,11}|[\w.-]{1,255}/[\w./-]{0,255}")
 
 
 class IPFSKit(IPFSClient):
@@ -92,3 +96,22 @@ class IPFSKit(IPFSClient):
     ipfs_cat = IPFSClient.get
     ipfs_pin_add = IPFSClient.pin
     ipfs_name_publish = IPFSClient.publish
+
+
+class IPFSSimpleAPI(IPFSKit):
+    """An `IPFSKit` that stores a `str` as text unless it names a file or folder."""
+
+    def add(self, content: Content, **options: Any) -> Json:
+        return super().add(_path_or_text(content), **options)
+
+    def cluster_add(self, content: Content, **options: Any) -> Json:
+        return super().cluster_add(_path_or_text(content), **options)
+
+
+def _path_or_text(content: Content) -> Content:
+    if not isinstance(content, str) or os.path.exists(content):
+        return content
+
+    if _LIKE_A_PATH.fullmatch(content):
+        warnings.warn(f"there is no file {content!r}, so that name is stored as text; pass a Path or bytes to be explicit", stacklevel=3)
+    return content.encode()

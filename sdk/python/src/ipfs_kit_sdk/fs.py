@@ -5,21 +5,27 @@ import io
 import os
 import re
 import warnings
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
-from functools import cached_property, partial
+from functools import partial
 from glob import has_magic
+from itertools import takewhile
+from pathlib import Path
 from typing import IO, Any
 
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import DEFAULT_CALLBACK
+from fsspec.compression import compr
+from fsspec.core import get_compression
+from fsspec.implementations.local import LocalFileSystem
 
-from . import _content
+from . import _content, _durable, _modes
 from ._blocking import IPFSClient
 from ._checked import PIECE_BYTES, read_pieces
-from ._files import Reader, Writer
-from ._form import Content, Form
+from ._files import Compressor, Reader, Writer
+from ._form import Content, Form, ignored_files_warning
+from ._ignore import IgnoreRules
 from ._io import finish
 from ._references import Resolver, is_reference
 from ._session import Json, Request, words
@@ -56,6 +62,12 @@ def _os_errors(path: str) -> Iterator[None]:
         raise
 
 
+def _folder_of_pattern(pattern: str | os.PathLike[str]) -> Path:
+    """A local path as fsspec spells it, up to its first wildcard."""
+    path = Path(LocalFileSystem._strip_protocol(pattern))
+    return Path(*takewhile(lambda name: not has_magic(name), path.parts))
+
+
 class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
     def __init__(
         self,
@@ -87,6 +99,7 @@ class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
         self.client = client or IPFSClient(api_url, **options)
         self.metrics = self.client._session.metrics
         self._use_mmap = use_mmap
+        self._modes: dict[str, _modes.Modes] = {}
 
     def _source(self, path: str) -> str:
         """The path as the client takes it."""
@@ -146,6 +159,30 @@ class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
             source = self._source(path)
         with _os_errors(path):
             return self.client.get(source, offset=start, length=None if end is None else max(0, end - start))
+
+    def get_file(self, rpath: str, lpath: Any = None, callback: Any = DEFAULT_CALLBACK, outfile: Any = None, **kwargs: Any) -> None:
+        """A local file appears, or is replaced, only when it is whole."""
+        if outfile is not None or not isinstance(lpath, str | os.PathLike):
+            super().get_file(rpath, lpath if outfile is None else outfile, callback, **kwargs)
+        elif self.isdir(rpath):
+            os.makedirs(lpath, exist_ok=True)
+        else:
+            Path(lpath).parent.mkdir(parents=True, exist_ok=True)
+            with _durable.replacing(Path(lpath), self._mode(rpath)) as file:
+                super().get_file(rpath, file, callback, **kwargs)
+
+    def _mode(self, path: str) -> int:
+        """The mode of a file's local copy: that which its version records, if the path names one."""
+        if not (located := finish(self._locate(path))):
+            return 0o666
+
+        version, part = located
+        if version["id"] not in self._modes:
+            self._modes[version["id"]] = finish(_modes.of_version(self.client._session, version))
+        return self._modes[version["id"]].of(part)
+
+    async def _locate(self, path: str) -> tuple[Json, str] | None:
+        return await Resolver().locate(self.client._session, self._strip_protocol(path))
 
     def _open(self, path: str, mode: str = "rb", **options: Any) -> Reader | Writer:
         if mode != "rb":
@@ -221,6 +258,9 @@ class _Versions(_ReadOnly):
         # A version that is not found stays a `NotFoundError`, which says what the registry has.
         return finish(self._resolver.resolve(self.client._session, f"{self.protocol}:{name}"))
 
+    async def _locate(self, path: str) -> tuple[Json, str] | None:
+        return await self._resolver.locate(self.client._session, f"{self.protocol}:{self._strip_protocol(path)}")
+
 
 class DatasetFileSystem(_Versions):
     """`dataset://NAME@VERSION/PATH`; without `@VERSION` the latest."""
@@ -262,26 +302,9 @@ class MFSFileSystem(_FileSystem):
         if self.exists(path):
             raise _os_error(errno.EEXIST, path)
 
-    @cached_property
-    def _has_atomic_modes(self) -> bool:
-        """A daemon ignores parameters that it does not know, and so would append at the file's start."""
-        api = finish(self.client._session.call(Request("GET /openapi.json", first_node=True)))
-        return any(parameter.get("name") == "append" for parameter in api["paths"]["/api/v0/files/write"]["post"]["parameters"])
-
-    def _write_options(self, path: str, mode: str) -> Json:
-        if mode not in ("ab", "xb"):
-            return {"truncate": True}
-        if self._has_atomic_modes:
-            return {"append" if mode == "ab" else "exclusive": True}
-
-        warnings.warn(f"with this daemon, writers in mode {mode!r} can overwrite each other; upgrade it", stacklevel=2)
-        if mode == "xb":
-            self._require_absent(path)
-        offset = self.size(path) if mode == "ab" and self.exists(path) else 0
-        return {"truncate": not offset, "offset": offset}
-
     def _write(self, path: str, content: Content, mode: str) -> None:
-        self._call("POST /api/v0/files/write", path, form=Form(content), create=True, parents=True, **self._write_options(path, mode))
+        options: Json = {{"ab": "append", "xb": "exclusive"}.get(mode, "truncate"): True}
+        self._call("POST /api/v0/files/write", path, form=Form(content), create=True, parents=True, **options)
 
     def _send(self, path: str, pieces: Iterable[bytes], mode: str) -> None:
         """Writes without a temporary file, unless a transaction has to defer the change."""
@@ -301,15 +324,58 @@ class MFSFileSystem(_FileSystem):
             self._require_absent(path)
         return Writer(self, path, mode, lambda file: self._write(path, file, mode), **options)
 
+    def open(
+        self,
+        path: str,
+        mode: str = "rb",
+        block_size: int | None = None,
+        cache_options: Json | None = None,
+        compression: str | None = None,
+        **options: Any,
+    ) -> Any:
+        # For text mode, fsspec calls this method again with the binary mode.
+        if mode not in ("wb", "ab", "xb") or not (codec := get_compression(self._strip_protocol(path), compression)):
+            return super().open(path, mode, block_size, cache_options, compression, **options)
+
+        file = super().open(path, mode, block_size, cache_options, **options)
+        return Compressor(file, compr[codec](file, mode=mode[0]))
+
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
         self._send(path, iter(partial(io.BytesIO(value).read, PIECE_BYTES), b""), mode)
 
-    def put_file(self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any) -> None:
+    def put(self, lpath: Any, rpath: Any, *args: Any, **kwargs: Any) -> None:
+        """Obeys the ignore files in and below each folder that `lpath` names, or in which a pattern begins."""
+        roots = map(_folder_of_pattern, [lpath] if isinstance(lpath, str | os.PathLike) else lpath)
+        rules = {root: IgnoreRules(root) for root in roots}
+        ignored: set[str] = set()
+
+        def is_ignored(path: Path) -> bool:
+            for root in filter(rules.__contains__, path.parents):
+                if part := rules[root].ignored_part(path.relative_to(root).as_posix(), path.is_dir()):
+                    ignored.add(part)
+                    return True
+            return False
+
+        super().put(lpath, rpath, *args, is_ignored=is_ignored, **kwargs)
+        if ignored:
+            warnings.warn(ignored_files_warning(ignored), stacklevel=2)
+
+    def put_file(
+        self,
+        lpath: str,
+        rpath: str,
+        callback: Any = DEFAULT_CALLBACK,
+        mode: str = "overwrite",
+        is_ignored: Callable[[Path], bool] | None = None,
+        **kwargs: Any,
+    ) -> None:
         def pieces(file: IO[bytes]) -> Iterator[bytes]:
             for piece in read_pieces(file):
                 yield piece
                 callback.relative_update(len(piece))
 
+        if is_ignored and is_ignored(Path(lpath).absolute()):
+            return
         if os.path.isdir(lpath):
             return self.makedirs(rpath, exist_ok=True)
         callback.set_size(os.path.getsize(lpath))
@@ -350,10 +416,19 @@ class MFSFileSystem(_FileSystem):
             self._call("POST /api/v0/files/rm", found, recursive=True)
 
     def rm_file(self, path: str) -> None:
-        is_folder = self.isdir(path)
-        if is_folder and self.ls(path):
-            raise _os_error(errno.ENOTEMPTY, path)
-        self._call("POST /api/v0/files/rm", path, recursive=is_folder)
+        if self.isdir(path):
+            self._remove_empty_folder(path)
+        else:
+            self._call("POST /api/v0/files/rm", path, recursive=False)
+
+    def _remove_empty_folder(self, path: str) -> None:
+        options: Json = {"recursive": True, "only-empty": True}
+        try:
+            self._call("POST /api/v0/files/rm", path, **options)
+        except IPFSError as refusal:
+            if self.ls(path):
+                raise _os_error(errno.ENOTEMPTY, path) from refusal
+            raise
 
     def rmdir(self, path: str) -> None:
         if self.isfile(path):

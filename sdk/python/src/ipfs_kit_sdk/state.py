@@ -2,7 +2,6 @@
 
 import json
 import os
-import secrets
 import time
 from collections import Counter
 from collections.abc import Mapping
@@ -13,6 +12,7 @@ from typing import Literal
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from ._durable import replacing
 from ._session import Json
 from ._tables import STATE
 
@@ -45,13 +45,8 @@ def save(tables: Mapping[str, pa.Table], folder: _Folder, format: Literal["arrow
     os.makedirs(folder, exist_ok=True)
     writer = pa.ipc.new_file if format == "arrow" else pq.ParquetWriter
     for name, table in tables.items():
-        partial = Path(folder, f".{secrets.token_hex(8)}.partial")
-        try:
-            with partial.open("xb") as file, writer(file, table.schema) as out:
-                out.write_table(table)
-            partial.replace(Path(folder, f"{name}.{format}"))
-        finally:
-            partial.unlink(missing_ok=True)
+        with replacing(Path(folder, f"{name}.{format}")) as file, writer(file, table.schema) as out:
+            out.write_table(table)
 
 
 def load(folder: _Folder, name: str) -> pa.Table:
@@ -70,7 +65,8 @@ def _rows(state: _State, name: str) -> list[Json]:
 
 def export_state_to_json(state: _State, path: str | os.PathLike[str]) -> None:
     """Writes one object with the rows of each table."""
-    Path(path).write_text(json.dumps({name: _rows(state, name) for name in STATE}, indent=2) + "\n")
+    with replacing(Path(path)) as file:
+        file.write(json.dumps({name: _rows(state, name) for name in STATE}, indent=2).encode() + b"\n")
 
 
 def _amounts(words: list[str] | None) -> dict[str, int]:

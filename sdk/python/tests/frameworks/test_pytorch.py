@@ -32,6 +32,16 @@ def test_resuming_with_other_workers(make, epochs):
     assert seen == epochs[:7]
 
 
+def test_a_number_that_would_change_is_refused(rounded):
+    with pytest.raises(ValueError, match="would become"):
+        list(rounded.to_pytorch())
+
+
+def test_exact_numbers_and_fractions_pass(loader_of):
+    [(features, ids)] = loader_of({"features": [2**30, 0.1], "labels": 2**53 + 1}).to_pytorch()
+    assert (features.tolist(), ids.tolist()) == ([[2**30, pytest.approx(0.1)]], [2**53 + 1])
+
+
 def test_a_model_of_hugging_face_runs_on_another_member(client, worker, tmp_path):
     from huggingface_hub import snapshot_download
     from transformers import AutoModel, AutoTokenizer

@@ -1,3 +1,4 @@
+import pytest
 import tensorflow as tf
 
 
@@ -12,6 +13,16 @@ def test_epochs_and_resuming(make, epochs):
     batches = second.to_tensorflow()
     assert batches.element_spec[0] == tf.TensorSpec([None, 2], tf.float32)
     assert seen + labels(batches) + labels(batches) == epochs
+
+
+def test_a_number_that_would_change_is_refused(rounded):
+    with pytest.raises(ValueError, match="would become"):
+        list(rounded.to_tensorflow())
+
+
+def test_exact_numbers_and_fractions_pass(loader_of):
+    [(features, ids)] = loader_of({"features": [2**30, 0.1], "labels": 2**53 + 1}).to_tensorflow()
+    assert (features.numpy().tolist(), ids.numpy().tolist()) == ([[2**30, pytest.approx(0.1)]], [2**53 + 1])
 
 
 def test_keras_trains_on_it(make):

@@ -10,23 +10,24 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
-use serde::{Serialize, de::IgnoredAny};
-use serde_json::value::RawValue;
+use serde::Serialize;
+
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_cluster::state::group::MAX_POOLS;
+use ipfs_kit_server::http::{
+    model::ClusterPinsReply, rest::pin_changes::ImportRequest, route::BODY_LIMIT_BYTES,
+};
 
 use super::pin_set;
-use crate::{
-    base::time,
-    cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
-    cluster::state::group::MAX_POOLS,
-    http::{Client, route::BODY_LIMIT_BYTES},
-};
+use crate::cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line};
 
 const CONCURRENT_REQUESTS: usize = 4;
 const FORMATS: &str = "expected one CID per line, or the output of `cluster pin ls --format json` \
     or `ipfs-cluster-service state export`";
 
 #[derive(Default, Serialize, JsonSchema)]
-pub struct ImportOutput {
+pub(super) struct ImportOutput {
     /// Pins that were created or updated
     imported: u64,
     /// Imported pins that were direct, and are now recursive
@@ -70,7 +71,7 @@ impl ImportOutput {
     }
 }
 
-pub async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&file));
     let unreadable = |error| {
         Failure::new(printable(&format!(
@@ -81,14 +82,17 @@ pub async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<()
     let (output, requests) = prepare(&file).map_err(unreadable)?;
 
     let post = |line: std::io::Result<String>| async move {
-        let body = line
-            .and_then(|line| Ok(RawValue::from_string(line)?))
+        let body: ImportRequest = line
+            .and_then(|line| Ok(serde_json::from_str(&line)?))
             .map_err(|error| error.to_string())?;
-        client
-            .post_json::<IgnoredAny>("/api/v1/cluster/pins/import", &body)
+        let reply: ClusterPinsReply = client
+            .post(routes::CLUSTER_PINS_IMPORT, &body)
             .await
-            .map(drop)
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string())?;
+        for note in &reply.notes {
+            context.note(&printable(note));
+        }
+        Ok::<_, String>(())
     };
     let posts = stream::iter(BufReader::new(requests).lines())
         .map(post)
@@ -138,7 +142,7 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
             let (pool, ..) = pin
                 .checked()
                 .map_err(|why| format!("pin {number}: {why}"))?;
-            pools.extend(pool);
+            pools.extend(pool.own_target().map(|_| pool));
             output.imported += 1;
             output.owned += u64::from(is_owned);
             output.direct += u64::from(is_direct);

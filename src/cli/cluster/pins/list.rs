@@ -4,18 +4,15 @@ use std::{io::IsTerminal, num::NonZeroUsize};
 
 use clap::{Args, builder::PossibleValuesParser};
 
-use crate::{
-    base::time,
-    cli::{Context, Failure, Item, Listing, output::printable::printable},
-    cluster::replication::PinState,
-    http::{
-        Client,
-        rest::pin_catalog::{ClusterPin, ClusterPinPage, EntryReply},
-    },
-};
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_cluster::PinState;
+use ipfs_kit_server::http::rest::pin_catalog::{ClusterPin, ClusterPinPage, EntryReply};
+
+use crate::cli::{Context, Failure, Item, Listing, args::Format, output::printable::printable};
 
 #[derive(Args, Debug)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// Only pins with this name; `PREFIX*` matches by prefix, and sorts by name
     #[arg(long)]
     name: Option<String>,
@@ -47,7 +44,7 @@ impl Item for ClusterPin {
 }
 
 /// Formats an entry's fields other than its CID, each preceded by two spaces.
-pub fn details(entry: &EntryReply) -> String {
+pub(super) fn details(entry: &EntryReply) -> String {
     let mut parts = Vec::from_iter(entry.name.clone());
     parts.extend(
         entry
@@ -75,7 +72,18 @@ pub fn details(entry: &EntryReply) -> String {
         .collect()
 }
 
-pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+/// As [`details`], with the author if another one has pinned the same CID among `all`.
+pub(super) fn details_among<'a>(
+    entry: &EntryReply,
+    mut all: impl Iterator<Item = &'a EntryReply>,
+) -> String {
+    let is_shared = all.any(|other| other.cid == entry.cid && other.author != entry.author);
+    let author = entry.author.as_ref().filter(|_| is_shared);
+    let author = author.map(|author| format!("  by {}", printable(author)));
+    details(entry) + &author.unwrap_or_default()
+}
+
+pub(super) async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     let filters = [
         ("name", &args.name),
         ("owner", &args.owner),
@@ -104,32 +112,28 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
                 .filter_map(|(name, value)| Some((name, value.as_deref()?))),
         );
 
-        let ClusterPinPage { roots, pins } =
-            client.get_json("/api/v1/cluster/pins", &query).await?;
-        if pins.is_none() && (!filters.is_empty() || remaining.is_some()) {
-            return Err(Failure::new(
-                "the daemon or the leader runs an earlier release, which can only list all pins",
-            ));
+        let ClusterPinPage { roots, pins } = client.call(routes::CLUSTER_PINS, &query).await?;
+        let mut pins = pins.unwrap_or_default();
+        for pin in &mut pins {
+            context.rebase(&mut pin.entry.cid)?;
+        }
+        // Bare lines would only repeat the CID.
+        if is_bare && filters.is_empty() && context.common.format == Format::Text {
+            pins.dedup_by(|one, other| one.entry.cid == other.entry.cid);
         }
 
-        let plain = |cid| ClusterPin {
-            entry: EntryReply {
-                cid,
-                ..EntryReply::default()
-            },
-            ..ClusterPin::default()
-        };
-        for mut pin in pins.unwrap_or_else(|| roots.cids.into_iter().map(plain).collect()) {
-            context.rebase(&mut pin.entry.cid)?;
-            let entry = &pin.entry;
-            listing.item(&pin, || {
-                if is_bare {
-                    entry.cid.clone()
-                } else {
-                    format!("{}{}", entry.cid, details(entry))
-                }
-            })?;
-            remaining = remaining.map(|remaining| remaining.saturating_sub(1));
+        for of_cid in pins.chunk_by(|one, other| one.entry.cid == other.entry.cid) {
+            for pin in of_cid {
+                let entry = &pin.entry;
+                listing.item(pin, || {
+                    if is_bare {
+                        return entry.cid.clone();
+                    }
+                    let all = of_cid.iter().map(|pin| &pin.entry);
+                    format!("{}{}", entry.cid, details_among(entry, all))
+                })?;
+                remaining = remaining.map(|remaining| remaining.saturating_sub(1));
+            }
         }
 
         after = roots.next;

@@ -5,39 +5,38 @@ mod list;
 mod pin_set;
 mod remove;
 mod restore;
+mod update;
+mod wait;
 
 use std::{io::IsTerminal, path::PathBuf, time::Instant};
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 
-use crate::{
-    base::{Cid, Codec, HasKind, Kind, cid, time},
-    cli::{
-        Context, Failure, Listing,
-        content::{dag::warn_of_jose_roots, resolve::cid_of},
-        json_help,
-        output::{printable::printable, write_stderr},
-        tasks::task::with_waiting_line,
-    },
-    cluster::replication::{CopyFailure, Pool, ReplicaState},
-    http::{
-        Client,
-        client::ClientError,
-        model::{ClusterPinsReply, ReplicasReply},
-        rest::{
-            pin_catalog::{ClusterPin, label},
-            pin_parts::{PartsReply, PathAtRisk},
-        },
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, ClientError, routes};
+use ipfs_kit_cluster::Pool;
+use ipfs_kit_member::catalog::Labels;
+use ipfs_kit_server::http::{
+    model::{ClusterPinsReply, ReplicasReply},
+    rest::{
+        cluster_pins::PinsRequest,
+        pin_catalog::{ClusterPin, label},
+        pin_changes::AddRequest,
+        pin_parts::{PartsReply, PathAtRisk},
     },
 };
 
-/// How long one status request waits for copies. It is long enough for the leader to choose
-/// substitutes for full members.
-const POLL_TIMEOUT_MS: u64 = 2_500;
+pub(crate) use self::wait::wait_for_copies;
+use crate::cli::{
+    Context, Failure, Listing,
+    content::resolve::cid_of,
+    json_help,
+    output::{printable::printable, write_stderr},
+    tasks::task::with_waiting_line,
+};
+
 /// The maximum number of under-replicated paths in a text status.
 const SHOWN_PATHS: usize = 20;
 const CIDS_PER_REQUEST: usize = 500;
@@ -45,8 +44,8 @@ const CIDS_PER_REQUEST: usize = 500;
 const CONCURRENT_STATUS: usize = 32;
 
 /// The numbers of copies of a pin, as the route takes them.
-#[derive(Args, Debug, Serialize)]
-pub struct CopyOptions {
+#[derive(Args, Debug)]
+pub(crate) struct CopyOptions {
     /// Keep this many copies in the cluster, 1 to 16 [default: the cluster's pins.target_copies]
     #[arg(long, value_name = "N")]
     pub copies: Option<u8>,
@@ -60,6 +59,15 @@ pub struct CopyOptions {
 }
 
 impl CopyOptions {
+    fn request(&self) -> PinsRequest {
+        PinsRequest {
+            cids: Vec::new(),
+            copies: self.copies,
+            min_copies: self.min_copies,
+            max_copies: self.max_copies,
+        }
+    }
+
     /// Warns if the cluster has fewer members than the requested copies.
     async fn warn_if_unattainable(&self, client: &Client) {
         if let Some(copies) = self.copies
@@ -74,20 +82,8 @@ impl CopyOptions {
         }
     }
 
-    /// Warns of the pins that have their minimum, but not yet the requested copies.
-    pub fn warn_if_lacking(&self, pins: &[ReplicasReply]) {
-        let Some(copies) = self.copies else { return };
-        for pin in pins.iter().filter(|pin| pin.complete < copies.into()) {
-            crate::cli::output::warn(&format!(
-                "{} has only {} of {copies} copies so far; `--min-copies {copies}` makes `--wait` \
-                 wait for all",
-                pin.cid, pin.complete
-            ));
-        }
-    }
-
     /// Checks the numbers before any work is done.
-    pub fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         self.copies
             .map(|target| Pool::new(self.min_copies, target, self.max_copies))
             .transpose()?;
@@ -97,8 +93,8 @@ impl CopyOptions {
 
 /// The options of a pin other than its numbers of copies.
 #[derive(Args, Debug)]
-pub struct Details {
-    /// Name by which `ls` finds the pin; an empty string removes the name
+pub(crate) struct Details {
+    /// Name by which `ls` finds the pin; each name is a pin of its own
     #[arg(long)]
     name: Option<String>,
     /// Set a label; may be repeated; `KEY=` removes the label
@@ -116,46 +112,32 @@ pub struct Details {
 }
 
 impl Details {
-    /// The request, without the keys that are not given: earlier releases refuse them.
-    fn request(self, copies: &CopyOptions) -> serde_json::Value {
-        let mut request = json!(copies);
-        let texts = [
-            ("name", self.name),
-            ("expire_in", self.expire_in),
-            ("owner", self.owner),
-        ];
-        for (key, text) in texts {
-            if let Some(text) = text {
-                request[key] = text.into();
-            }
+    fn request(self, copies: &CopyOptions) -> AddRequest {
+        AddRequest {
+            pins: copies.request(),
+            name: self.name,
+            labels: Some(Labels::from_iter(self.label)),
+            expire_in: self.expire_in,
+            owner: self.owner,
+            follow: Some(self.follow),
         }
-
-        if !self.label.is_empty() {
-            request["labels"] = self.label.into_iter().collect();
-        }
-        if self.follow {
-            request["follow"] = true.into();
-        }
-        request
     }
 }
 
 /// The subcommands of `cluster pin`.
 #[derive(Subcommand, Debug)]
-pub enum ClusterPinCommand {
+pub(crate) enum ClusterPinCommand {
     /// Pin content in the cluster: its members copy it
     #[command(after_help = json_help::<AddOutput>("\
 Members fetch the content from this node or from other providers.
-Pinning a CID again changes its number of copies; the old copies stay until the new ones are
-complete. The pin keeps its name and labels, and expires only if `--expire-in` is given again. If an
-add under another name would shorten a pin's life or lower its copies, it creates a second pin
-instead.
+A pin belongs to the member or token that made it. Adding your pin again under the same name can give
+it labels, a later expiry or more copies; `update` renames, shortens or weakens it.
 
 Examples:
   ipfs-kit cluster pin add CID
   ipfs-kit cluster pin add CID --name reports/2026 --label team=sales --expire-in 30d
   ipfs-kit cluster pin add CID --copies 5  with more copies than the cluster's settings say
-  ipfs-kit cluster pin add CID --wait      until it has the minimum of copies"))]
+  ipfs-kit cluster pin add CID --wait      until it has its copies"))]
     Add {
         /// Content to pin
         #[arg(
@@ -168,44 +150,32 @@ Examples:
         copies: CopyOptions,
         #[command(flatten)]
         details: Details,
-        /// Wait until each pin has its minimum number of copies
+        /// Wait until each pin has its copies, as far as live members can hold them
         #[arg(long)]
         wait: bool,
     },
-    /// Move a pin to another CID in one step, with its name, labels, expiry and numbers of copies
+    /// Change a pin's name, labels, expiry or copies, or move it to another CID in one step
     #[command(after_help = json_help::<AddOutput>("\
-The old content stays until the new content has its copies. Removing the pin before then restores
-the old pin.
+The pin keeps the details that are not given. After a move, the old content stays until the new
+content has its copies. Removing the pin before then restores the old pin.
 
 Examples:
-  ipfs-kit cluster pin update CID CID2"))]
-    Update {
-        /// CID that is pinned now
-        #[arg(value_name = "FROM")]
-        from: String,
-        /// CID to pin instead
-        #[arg(value_name = "TO")]
-        to: String,
-        /// Move the pin of this owner
-        #[arg(long)]
-        owner: Option<String>,
-        /// Move the pin with this name, if FROM has several
-        #[arg(long)]
-        name: Option<String>,
-        /// Wait until the new CID has its minimum number of copies
-        #[arg(long)]
-        wait: bool,
-    },
-    /// Remove pins from the cluster; its members drop their copies
-    #[command(after_help = json_help::<remove::RemoveOutput>("Examples:
+  ipfs-kit cluster pin update CID CID2
+  ipfs-kit cluster pin update CID2 --rename reports/2027 --expire-in 90d --copies 1"))]
+    Update(update::UpdateArgs),
+    /// Remove your pins from the cluster; its members drop their copies
+    #[command(after_help = json_help::<remove::RemoveOutput>("\
+A pin that another member or token made needs `--name` or `--all`.
+
+Examples:
   ipfs-kit cluster pin rm CID
   ipfs-kit cluster pin rm --owner pinning:guest --all"))]
     Rm(remove::RemoveArgs),
     /// Bring back removed or forgotten pins, while members have their content
     #[command(after_help = json_help::<restore::RestoreOutput>("\
 A removed pin comes back with its name, labels, owner, expiry and numbers of copies. Members keep
-its content for `storage.reclaim_after`, unless they need the space. Waits for the copies, and exits
-with 1 if any content is gone.
+its content for `storage.reclaim_after`, by default 7 days, unless they need the space. Waits for the
+copies, and exits with 1 if any content is gone.
 
 Examples:
   ipfs-kit cluster pin restore --list
@@ -261,7 +231,7 @@ struct RecoverOutput {
 }
 
 /// Pins roots in the cluster.
-pub async fn add(
+pub(crate) async fn add(
     client: &Client,
     cids: &[String],
     copies: &CopyOptions,
@@ -269,24 +239,24 @@ pub async fn add(
 ) -> Result<Vec<String>, ClientError> {
     copies.warn_if_unattainable(client).await;
 
-    let mut request = json!(copies);
-    if let Some(name) = name {
-        request["name"] = name.into();
-    }
-    change(client, "/api/v1/cluster/pins", request, cids).await
+    let request = AddRequest {
+        pins: copies.request(),
+        name: name.map(Into::into),
+        ..AddRequest::default()
+    };
+    add_all(client, request, cids).await
 }
 
 /// Posts `body` with the CIDs, in parts that fit into a request.
-async fn change(
+async fn add_all(
     client: &Client,
-    route: &'static str,
-    mut body: serde_json::Value,
+    mut request: AddRequest,
     cids: &[String],
 ) -> Result<Vec<String>, ClientError> {
     let mut changed = Vec::new();
     for part in cids.chunks(CIDS_PER_REQUEST) {
-        body["cids"] = json!(part);
-        let reply: ClusterPinsReply = client.post_json(route, &body).await?;
+        request.pins.cids = part.to_vec();
+        let reply = client.post(routes::CLUSTER_PINS_ADD, &request).await?;
         for note in &reply.notes {
             write_stderr(&format!("{}\n", printable(note)));
         }
@@ -305,107 +275,7 @@ async fn status(
     let wait = wait_ms.map(|wait_ms| wait_ms.to_string());
     let mut query = vec![("cid", cid)];
     query.extend(wait.as_deref().map(|wait| ("wait_ms", wait)));
-    client.get_json("/api/v1/cluster/pins/status", &query).await
-}
-
-/// The status of the pin of this CID, or else of its version 0, which daemons of earlier
-/// releases do not try by themselves.
-async fn find(
-    client: &Client,
-    cid: &str,
-    wait_ms: Option<u64>,
-) -> Result<ReplicasReply, ClientError> {
-    let not_found = match status(client, cid, wait_ms).await {
-        Err(
-            error @ ClientError::Refused {
-                kind: Kind::NotFound,
-                ..
-            },
-        ) => error,
-        result => return result,
-    };
-
-    let v0 = cid::parse(cid)
-        .ok()
-        .filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code())
-        .and_then(|cid| Cid::new_v0(*cid.hash()).ok());
-    let Some(v0) = v0 else {
-        return Err(not_found);
-    };
-
-    match status(client, &v0.to_string(), wait_ms).await {
-        // The first error names the CID as the user wrote it.
-        Err(error) if error.kind() == Kind::NotFound => Err(not_found),
-        result => result,
-    }
-}
-
-/// Waits until a pin has its minimum number of copies. Fails once `--timeout` has passed since the
-/// command `started`, or if the pin's holders stay full.
-async fn wait_until_replicated(
-    client: &Client,
-    context: &Context,
-    cid: &str,
-    started: Instant,
-) -> Result<ReplicasReply, Failure> {
-    // `--timeout` also limits each request, so a request waits for at most half of it.
-    let wait_ms = context.timeout().map_or(POLL_TIMEOUT_MS, |limit| {
-        POLL_TIMEOUT_MS.min(limit.as_millis() as u64 / 2)
-    });
-
-    let mut full_before = None;
-    loop {
-        let left = context
-            .timeout_or(None)
-            .map(|limit| limit.saturating_sub(started.elapsed()));
-        let status = status(
-            client,
-            cid,
-            Some(left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64))),
-        )
-        .await?;
-        if status.replicated {
-            return Ok(status);
-        }
-
-        // The same count twice in a row means that the leader has found no substitute.
-        let full = full_holders(&status);
-        if full.is_some() && full == full_before {
-            let advice = "the pin stays until `ipfs-kit cluster pin rm`";
-            return Err(Failure::new(format!(
-                "too few members have space for {cid}; {advice}.\n{}",
-                text(&status)
-            )));
-        }
-        full_before = full;
-
-        if let Some(limit) = context
-            .timeout_or(None)
-            .filter(|limit| started.elapsed() >= *limit)
-        {
-            return Err(Failure::new(format!(
-                "too few copies after {limit:?}; the pin stays.\n{}",
-                text(&status)
-            )));
-        }
-    }
-}
-
-/// The number of holders that lack the space for a pin, if no other holder can still copy it.
-fn full_holders(status: &ReplicasReply) -> Option<usize> {
-    let mut full = 0;
-    for copy in &status.copies {
-        match (copy.state(), &copy.reason) {
-            (ReplicaState::Failed, Some(reason))
-                if CopyFailure::from_reason(reason).is_out_of_space =>
-            {
-                full += 1
-            }
-            (ReplicaState::Pinned, _) | (ReplicaState::Away, None) => {}
-            _ => return None,
-        }
-    }
-    (full > 0).then_some(full)
+    client.call(routes::CLUSTER_PINS_STATUS, &query).await
 }
 
 async fn cids_of(
@@ -418,19 +288,6 @@ async fn cids_of(
         cids.push(cid_of(client, context, argument).await?);
     }
     Ok(cids)
-}
-
-/// Waits until each pin has its minimum number of copies; `--timeout` counts from `started`.
-pub async fn wait_for_copies(
-    client: &Client,
-    context: &Context,
-    cids: &[String],
-    started: Instant,
-) -> Result<Vec<ReplicasReply>, Failure> {
-    let waits = stream::iter(cids)
-        .map(|cid| wait_until_replicated(client, context, cid, started))
-        .buffered(CONCURRENT_STATUS);
-    with_waiting_line(context, "copies", waits.try_collect()).await
 }
 
 /// Prints new pins. If `wait` has the start time of the command, first waits for their copies.
@@ -470,7 +327,7 @@ async fn show_added(
     })
 }
 
-pub async fn pin(
+pub(crate) async fn pin(
     command: ClusterPinCommand,
     client: &Client,
     context: &Context,
@@ -488,58 +345,25 @@ pub async fn pin(
             } else {
                 cids_of(client, context, cids).await?
             };
-            let adding = change(
-                client,
-                "/api/v1/cluster/pins",
-                details.request(&copies),
-                &cids,
-            );
+            let adding = add_all(client, details.request(&copies), &cids);
             let added = with_waiting_line(context, "the cluster's log", adding).await?;
-            warn_of_jose_roots(&added);
             copies.warn_if_unattainable(client).await;
             show_added(client, context, added, wait.then_some(started)).await
         }
-        ClusterPinCommand::Update {
-            from,
-            to,
-            owner,
-            name,
-            wait,
-        } => {
-            let cids = cids_of(client, context, vec![from, to]).await?;
-            let mut request = json!({"from": cids[0], "to": cids[1], "owner": owner});
-            if let Some(name) = name {
-                request["name"] = name.into();
-            }
-
-            let updating =
-                client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/update", &request);
-            let added = with_waiting_line(context, "the cluster's log", updating)
-                .await?
-                .cids;
-            if !wait && cids[0] != cids[1] {
-                context.note(&format!(
-                    "{} stays until {} has its copies",
-                    cids[0], cids[1]
-                ));
-            }
-            show_added(client, context, added, wait.then_some(started)).await
-        }
+        ClusterPinCommand::Update(args) => update::run(args, client, context).await,
         ClusterPinCommand::Rm(args) => remove::run(args, client, context).await,
         ClusterPinCommand::Restore(args) => restore::run(args, client, context).await,
         ClusterPinCommand::Ls(args) => list::run(args, client, context).await,
         ClusterPinCommand::Import { file } => import::run(file, client, context).await,
         ClusterPinCommand::Status { cid } => {
             let cid = cid_of(client, context, cid).await?;
-            let status =
-                with_waiting_line(context, "the leader's answer", find(client, &cid, None)).await?;
+            let asking = status(client, &cid, None);
+            let status = with_waiting_line(context, "the leader's answer", asking).await?;
             let names = super::names::Names::read(client).await;
             context.show(&status, || names.annotate(&text(&status)))
         }
         ClusterPinCommand::Recover => {
-            let _: ClusterPinsReply = client
-                .post_json("/api/v1/cluster/pins/recover", &json!({}))
-                .await?;
+            let _: ClusterPinsReply = client.call(routes::CLUSTER_PINS_RECOVER, &[]).await?;
             context.show(&RecoverOutput { told: true }, || {
                 "the members are retrying their failed copies".into()
             })
@@ -621,7 +445,7 @@ fn text(status: &ReplicasReply) -> String {
     }
 
     for entry in &status.entries {
-        match list::details(entry) {
+        match list::details_among(entry, status.entries.iter()) {
             details if entry.cid != status.cid => {
                 out.push_str(&format!("\nkept until {} is copied{details}", entry.cid))
             }

@@ -1,17 +1,19 @@
 //! Reads a set of pins: the export of IPFS Cluster, the JSON of `cluster pin ls`, or a CID in each
 //! line.
 
-use std::io::{self, BufRead, Cursor, Read};
+use std::{
+    collections::BTreeMap,
+    io::{self, BufRead, Cursor, Read},
+};
 
 use jiff::Timestamp;
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Deserializer, Value};
 
-use crate::{
-    base::{cid, text_file},
-    cluster::{catalog::Labels, state::group::MAX_COPIES},
-    http::rest::pin_catalog::ImportedPin,
-};
+use ipfs_kit_base::{cid, text_file};
+use ipfs_kit_cluster::state::group::MAX_COPIES;
+use ipfs_kit_member::catalog::Labels;
+use ipfs_kit_server::http::rest::pin_changes::ImportedPin;
 
 /// The longest line in a list of CIDs.
 const MAX_LINE_BYTES: u64 = 4_096;
@@ -20,10 +22,30 @@ const MAX_LINE_BYTES: u64 = 4_096;
 const CLUSTER_DAG_TYPE: u64 = 8;
 const SHARD_TYPE: u64 = 16;
 
+/// The keys of the supported formats that describe the old cluster, and not what a pin asks for.
+const IGNORED_KEYS: &[&str] = &[
+    // IPFS Cluster
+    "allocations",
+    "max_depth",
+    "origins",
+    "pin_update",
+    "reference",
+    "shard_size",
+    "timestamp",
+    "user_allocations",
+    // `cluster pin ls`
+    "author",
+    "complete",
+    "created_ms",
+    "replaces",
+    "revision",
+    "state",
+];
+
 /// A pin in any of the supported formats.
 #[derive(Default, Deserialize)]
 #[serde(expecting = "a pin as a JSON object")]
-pub struct Exported {
+pub(super) struct Exported {
     /// A string, or `{"/": CID}` before IPFS Cluster 1.0.
     #[serde(default)]
     cid: Value,
@@ -31,6 +53,7 @@ pub struct Exported {
     #[serde(alias = "labels")]
     metadata: Option<Labels>,
     expire_at: Option<String>,
+    #[serde(alias = "min_copies")]
     replication_factor_min: Option<i64>,
     #[serde(alias = "target")]
     replication_factor_max: Option<i64>,
@@ -41,35 +64,50 @@ pub struct Exported {
 
     // The rest is from `cluster pin ls`.
     expires_ms: Option<u64>,
+    copies: Option<i64>,
     owner: Option<String>,
     follows: Option<String>,
     /// Set if the object is a whole list instead of one pin.
     pins: Option<Vec<Exported>>,
+    #[serde(flatten)]
+    others: BTreeMap<String, IgnoredAny>,
 }
 
 impl Exported {
     /// Whether the pin is a shard or a list of shards. The pin of their root covers the content.
-    pub fn is_shard(&self) -> bool {
+    pub(super) fn is_shard(&self) -> bool {
         matches!(self.kind.as_str(), Some("shard-pin" | "clusterdag-pin"))
             || matches!(self.kind.as_u64(), Some(CLUSTER_DAG_TYPE | SHARD_TYPE))
     }
 
     /// Whether the pin has an owner or follows a name. The import drops both.
-    pub fn is_owned(&self) -> bool {
+    pub(super) fn is_owned(&self) -> bool {
         self.owner.is_some() || self.follows.is_some()
     }
 
-    pub fn is_direct(&self) -> bool {
+    pub(super) fn is_direct(&self) -> bool {
         self.mode.as_deref() == Some("direct")
     }
 
     /// Whether the pin asks for a copy on every peer, or for more than [`MAX_COPIES`].
-    pub fn has_too_many_copies(&self) -> bool {
-        self.replication_factor_max
+    pub(super) fn has_too_many_copies(&self) -> bool {
+        self.target()
             .is_some_and(|max| max < 0 || max > MAX_COPIES.into())
     }
 
-    pub fn converted(self) -> Result<ImportedPin, String> {
+    fn target(&self) -> Option<i64> {
+        self.copies.or(self.replication_factor_max)
+    }
+
+    pub(super) fn converted(self) -> Result<ImportedPin, String> {
+        let mut keys = self.others.keys();
+        if let Some(key) = keys.find(|key| !IGNORED_KEYS.contains(&key.as_str())) {
+            return Err(format!(
+                "unknown key `{key}`: expected `cid`, `name`, `labels`, `expires_ms`, `copies` or \
+                 `min_copies`"
+            ));
+        }
+
         let cid = self
             .cid
             .as_str()
@@ -79,6 +117,7 @@ impl Exported {
 
         let expiry = self
             .expire_at
+            .as_ref()
             .map(|text| text.parse::<Timestamp>())
             .transpose();
         let expiry = expiry
@@ -94,7 +133,7 @@ impl Exported {
                 .filter(|n| *n > 0)
                 .map(|n| n.min(MAX_COPIES.into()) as u8)
         };
-        let copies = number(self.replication_factor_max);
+        let copies = number(self.target());
         let min_copies = copies.and(number(self.replication_factor_min));
 
         let name = self.name.filter(|name| !name.is_empty());
@@ -114,7 +153,7 @@ type Pins = Box<dyn Iterator<Item = io::Result<Exported>>>;
 
 /// The pins of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell redirects
 /// output.
-pub fn read(input: Box<dyn BufRead>) -> io::Result<Pins> {
+pub(super) fn read(input: Box<dyn BufRead>) -> io::Result<Pins> {
     let mut input = text_file::decoder(input);
 
     // Read ahead to detect the format, since a pipe may deliver only white space at first. The

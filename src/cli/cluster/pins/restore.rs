@@ -4,18 +4,17 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{CIDS_PER_REQUEST, list::details};
-use crate::{
-    base::time,
-    cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
-    http::{
-        Client,
-        rest::pin_undo::{PinRestoreReply, PinRestoreRequest, RestorablePin, RestorablePins},
-    },
+use ipfs_kit_base::time;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::rest::pin_undo::{
+    PinRestoreReply, PinRestoreRequest, RestorablePin, RestorablePins,
 };
 
+use super::{CIDS_PER_REQUEST, list::details};
+use crate::cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line};
+
 #[derive(Args, Debug)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// CID, name or followed path of a removed pin
     #[arg(
         value_name = "PIN",
@@ -33,14 +32,18 @@ pub struct RestoreArgs {
 }
 
 #[derive(Default, Serialize, JsonSchema)]
-pub struct RestoreOutput {
+pub(super) struct RestoreOutput {
     /// With --list, the pins, the last removed first; their content may be gone
     pins: Vec<RestorablePin>,
     /// CIDs that are pinned again, and have a complete copy
     restored: Vec<String>,
 }
 
-pub async fn run(args: RestoreArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(
+    args: RestoreArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     // Copies can take long, so only an explicit `--timeout` limits the wait.
     let client = client.clone().with_timeout(context.timeout_or(None));
     let (output, failures) = if args.list {
@@ -70,9 +73,7 @@ async fn list(
     client: &Client,
 ) -> Result<(RestoreOutput, Vec<String>), Failure> {
     let query = [("forgotten", if args.forgotten { "true" } else { "false" })];
-    let reply: RestorablePins = client
-        .get_json("/api/v1/cluster/pins/restorable", &query)
-        .await?;
+    let reply: RestorablePins = client.call(routes::CLUSTER_PINS_RESTORABLE, &query).await?;
 
     let output = RestoreOutput {
         pins: reply.pins,
@@ -99,9 +100,7 @@ async fn restore(
             pins: pins.to_vec(),
             forgotten: args.forgotten,
         };
-        let reply: PinRestoreReply = client
-            .post_json("/api/v1/cluster/pins/restore", &request)
-            .await?;
+        let reply: PinRestoreReply = client.post(routes::CLUSTER_PINS_RESTORE, &request).await?;
 
         for warning in &reply.warnings {
             context.note(&format!("warning: {}", printable(warning)));

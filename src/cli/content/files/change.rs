@@ -4,11 +4,11 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_client::FilesAttributes;
+use ipfs_kit_ipfs::content::mfs::CpOptions;
+
 use super::{Style, octal};
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::client::FilesAttributes,
-};
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 #[derive(Serialize, JsonSchema)]
 struct CopyOutput {
@@ -19,7 +19,7 @@ struct CopyOutput {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct PathOutput {
+pub(super) struct PathOutput {
     /// Path as it was given
     pub path: String,
 }
@@ -54,13 +54,13 @@ struct ChrootOutput {
 
 /// Copies content (`/ipfs/CID…`), or a file or directory of the tree.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<CopyOutput>("Only references are copied; missing blocks are \
-fetched when they are read.
+#[command(after_help = json_help::<CopyOutput>("Missing blocks of content are fetched. Blocks that the node \
+has take no more space.
 
 Examples:
   ipfs-kit files cp /ipfs/CID /photos/        into a directory
   ipfs-kit files cp -p /a/b /backup/today/b   create missing parent directories"))]
-pub struct CpArgs {
+pub(super) struct CpArgs {
     /// The source path
     #[arg(value_name = "SOURCE")]
     source: String,
@@ -73,12 +73,23 @@ pub struct CpArgs {
     /// Replace an existing file
     #[arg(long)]
     force: bool,
+    /// Fetch blocks only when they are read, as Kubo does; the copy then depends on other nodes
+    #[arg(long)]
+    lazy: bool,
 }
 
-pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Write).await?;
-    node.client()
-        .files_cp(&args.source, &args.dest, args.parents, args.force, flush)
+    let options = CpOptions {
+        parents: args.parents,
+        force: args.force,
+        lazy: args.lazy,
+        ..CpOptions::default()
+    };
+    // The reply arrives only when everything is fetched.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    client
+        .files_cp(&args.source, &args.dest, &options, flush)
         .await?;
     node.close().await;
 
@@ -97,7 +108,7 @@ pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Fail
 #[command(after_help = json_help::<CopyOutput>("Examples:
   ipfs-kit files mv /drafts/letter /sent/letter
   ipfs-kit files mv /drafts/letter /sent/"))]
-pub struct MvArgs {
+pub(super) struct MvArgs {
     /// The source path
     #[arg(value_name = "SOURCE")]
     source: String,
@@ -106,7 +117,7 @@ pub struct MvArgs {
     dest: String,
 }
 
-pub async fn mv(args: MvArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn mv(args: MvArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     node.client()
         .files_mv(&args.source, &args.dest, flush)
@@ -127,7 +138,7 @@ pub async fn mv(args: MvArgs, flush: bool, context: &Context) -> Result<(), Fail
 #[command(after_help = json_help::<PathOutput>("Examples:
   ipfs-kit files mkdir /photos
   ipfs-kit files mkdir -p /photos/2026/june --cid-version 1"))]
-pub struct MkdirArgs {
+pub(super) struct MkdirArgs {
     /// The directory
     #[arg(value_name = "PATH")]
     path: String,
@@ -148,7 +159,7 @@ pub struct MkdirArgs {
     mtime_nsecs: u32,
 }
 
-pub async fn mkdir(args: MkdirArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn mkdir(args: MkdirArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let mtime = args.mtime.map(|seconds| (seconds, args.mtime_nsecs));
     let attributes = FilesAttributes {
         mode: args.mode,
@@ -177,7 +188,7 @@ pub async fn mkdir(args: MkdirArgs, flush: bool, context: &Context) -> Result<()
 Examples:
   ipfs-kit files rm /notes.txt
   ipfs-kit files rm -r /photos/2025 /photos/2024"))]
-pub struct RmArgs {
+pub(super) struct RmArgs {
     /// Files and directories
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<String>,
@@ -189,7 +200,7 @@ pub struct RmArgs {
     force: bool,
 }
 
-pub async fn rm(args: RmArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn rm(args: RmArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     if !flush {
         return Err(Failure::new(
             "`--flush=false` cannot be used with `files rm`, which is always durable",
@@ -214,13 +225,13 @@ pub async fn rm(args: RmArgs, flush: bool, context: &Context) -> Result<(), Fail
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<FlushOutput>("Examples:
   ipfs-kit files flush"))]
-pub struct FlushArgs {
+pub(super) struct FlushArgs {
     /// The path whose CID is printed
     #[arg(default_value = "/", value_name = "PATH")]
     path: String,
 }
 
-pub async fn flush(args: FlushArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn flush(args: FlushArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let output = FlushOutput {
         cid: node.client().files_flush(&args.path).await?,
@@ -233,7 +244,7 @@ pub async fn flush(args: FlushArgs, context: &Context) -> Result<(), Failure> {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<PathOutput>("Examples:
   ipfs-kit files chcid --cid-version 1 /photos"))]
-pub struct ChcidArgs {
+pub(super) struct ChcidArgs {
     /// The directory
     #[arg(value_name = "PATH")]
     path: String,
@@ -241,7 +252,7 @@ pub struct ChcidArgs {
     style: Style,
 }
 
-pub async fn chcid(args: ChcidArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn chcid(args: ChcidArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     node.client()
         .files_chcid(&args.path, &args.style.into(), flush)
@@ -255,7 +266,7 @@ pub async fn chcid(args: ChcidArgs, flush: bool, context: &Context) -> Result<()
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ChmodOutput>("Examples:
   ipfs-kit files chmod 0644 /notes.txt"))]
-pub struct ChmodArgs {
+pub(super) struct ChmodArgs {
     /// Permission bits in octal digits; 0 removes them
     #[arg(value_parser = octal, value_name = "MODE")]
     mode: u32,
@@ -264,7 +275,7 @@ pub struct ChmodArgs {
     path: String,
 }
 
-pub async fn chmod(args: ChmodArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn chmod(args: ChmodArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     node.client()
         .files_chmod(args.mode, &args.path, flush)
@@ -285,7 +296,7 @@ pub async fn chmod(args: ChmodArgs, flush: bool, context: &Context) -> Result<()
 #[command(after_help = json_help::<PathOutput>("Examples:
   ipfs-kit files touch /notes.txt
   ipfs-kit files touch --mtime 1630937926 /notes.txt"))]
-pub struct TouchArgs {
+pub(super) struct TouchArgs {
     /// The file or directory
     #[arg(value_name = "PATH")]
     path: String,
@@ -298,7 +309,7 @@ pub struct TouchArgs {
     mtime_nsecs: u32,
 }
 
-pub async fn touch(args: TouchArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn touch(args: TouchArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let mtime = args.mtime.map(|seconds| (seconds, args.mtime_nsecs));
     node.client().files_touch(&args.path, mtime, flush).await?;
@@ -313,7 +324,7 @@ pub async fn touch(args: TouchArgs, flush: bool, context: &Context) -> Result<()
 #[command(after_help = json_help::<ChrootOutput>("Examples:
   ipfs-kit files chroot --confirm           start over with an empty tree
   ipfs-kit files chroot --confirm CID       restore an earlier root"))]
-pub struct ChrootArgs {
+pub(super) struct ChrootArgs {
     /// The new root [default: an empty directory]
     #[arg(value_name = "CID")]
     cid: Option<String>,
@@ -322,7 +333,7 @@ pub struct ChrootArgs {
     confirm: bool,
 }
 
-pub async fn chroot(args: ChrootArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn chroot(args: ChrootArgs, context: &Context) -> Result<(), Failure> {
     if !args.confirm {
         return Err(Failure::new(
             "this command replaces the whole files tree; pass `--confirm` to proceed",

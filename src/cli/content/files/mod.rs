@@ -6,12 +6,11 @@ mod write;
 
 use clap::{Args, Subcommand};
 
+use ipfs_kit_client::FilesStyle;
+
 pub(in crate::cli) use read::mode_letters;
 
-use crate::{
-    cli::{Context, Failure},
-    http::client::FilesStyle,
-};
+use crate::cli::{Context, Failure};
 
 /// Reads and changes the files tree (MFS), a mutable directory whose content garbage collection
 /// keeps.
@@ -23,12 +22,12 @@ changes can be pending.
 
 Examples:
   ipfs-kit files mkdir -p /photos/2026
-  ipfs-kit files cp /ipfs/CID /photos/2026/    content by its CID; only what is read is fetched
+  ipfs-kit files cp /ipfs/CID /photos/2026/    content by its CID
   ipfs-kit files write --create /notes.txt < notes.txt
   ipfs-kit files ls -l /
   ipfs-kit files stat --hash /                 the CID of the whole tree"
 )]
-pub struct FilesArgs {
+pub(crate) struct FilesArgs {
     #[command(subcommand)]
     command: FilesCommand,
     /// Whether the change is durable when the command returns
@@ -42,7 +41,7 @@ pub struct FilesArgs {
 
 #[derive(Subcommand, Debug)]
 enum FilesCommand {
-    /// Copy files and directories; only references are copied
+    /// Copy files and directories
     Cp(change::CpArgs),
     /// Move files and directories
     Mv(change::MvArgs),
@@ -99,7 +98,7 @@ fn octal(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "expected an octal mode such as 0644".into())
 }
 
-pub async fn run(args: FilesArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: FilesArgs, context: &Context) -> Result<(), Failure> {
     let flush = args.flush;
     match args.command {
         FilesCommand::Cp(args) => change::cp(args, flush, context).await,

@@ -5,11 +5,10 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::OrderBy,
-    cli::{Context, Failure, Need, json_help, output, reach},
-    http::model::files::{LsEntry, MODE_DIR, MODE_SYMLINK},
-};
+use ipfs_kit_base::OrderBy;
+use ipfs_kit_server::http::model::files::{LsEntry, MODE_DIR, MODE_SYMLINK};
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// The type code of a directory in Kubo's reply to `files/ls`.
 const TYPE_DIRECTORY: u8 = 1;
@@ -19,7 +18,7 @@ const TYPE_DIRECTORY: u8 = 1;
 #[command(after_help = json_help::<LsOutput>("Examples:
   ipfs-kit files ls                   the root
   ipfs-kit files ls -l /photos        with CIDs and sizes"))]
-pub struct LsArgs {
+pub(super) struct LsArgs {
     /// The directory
     #[arg(default_value = "/", value_name = "PATH")]
     path: String,
@@ -51,7 +50,7 @@ struct Entry {
     is_directory: bool,
 }
 
-pub async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Read).await?;
     let mut entries = node.client().files_ls(&args.path, args.long).await?;
     node.close().await;
@@ -106,7 +105,7 @@ Examples:
   ipfs-kit files stat --hash /photos
   ipfs-kit files stat --with-local /ipfs/CID          how much of it is in the repo
   ipfs-kit files stat --template '<type> <size>' /a"))]
-pub struct StatArgs {
+pub(super) struct StatArgs {
     /// The file or directory
     #[arg(value_name = "PATH")]
     path: String,
@@ -152,7 +151,7 @@ struct StatOutput {
     go_mode: Option<u32>,
 }
 
-pub async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Read).await?;
     let stat = node
         .client()
@@ -281,7 +280,7 @@ fn format_si_size(bytes: u64) -> String {
 #[command(after_help = "Examples:
   ipfs-kit files read /notes.txt
   ipfs-kit files read --offset 100 --count 20 /data.bin")]
-pub struct ReadArgs {
+pub(super) struct ReadArgs {
     /// The file
     #[arg(value_name = "PATH")]
     path: String,
@@ -293,7 +292,7 @@ pub struct ReadArgs {
     count: Option<u64>,
 }
 
-pub async fn read(args: ReadArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn read(args: ReadArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Read).await?;
     let mut reply = node
         .client()

@@ -4,11 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use ipfs_kit_client::{FilesAttributes, FilesWrite};
+
 use super::{Style, change::PathOutput};
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::client::{FilesAttributes, FilesWrite},
-};
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Writes a local file or standard input into a file of the tree, which changes only when all data
 /// has arrived.
@@ -17,7 +16,7 @@ use crate::{
   ipfs-kit files write --create --parents /notes/today.txt today.txt
   date | ipfs-kit files write --truncate /notes/now.txt
   ipfs-kit files write --offset 100 /data.bin patch.bin      overwrite part of a file"))]
-pub struct WriteArgs {
+pub(super) struct WriteArgs {
     /// The file of the tree
     #[arg(value_name = "PATH")]
     path: String,
@@ -47,7 +46,7 @@ pub struct WriteArgs {
     style: Style,
 }
 
-pub async fn write(args: WriteArgs, flush: bool, context: &Context) -> Result<(), Failure> {
+pub(super) async fn write(args: WriteArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.data));
     let node = reach::node(context, Need::Write).await?;
 

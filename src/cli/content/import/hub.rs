@@ -1,6 +1,11 @@
 //! Reads one commit of a repository on Hugging Face's Hub.
 
-use std::{ops::Range, path::PathBuf, time::Duration};
+use std::{
+    collections::HashMap,
+    ops::Range,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
@@ -9,17 +14,25 @@ use hyper::{
     StatusCode,
     header::{self, HeaderMap, HeaderValue},
 };
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use url::Url;
 
+use ipfs_kit_base::{
+    retry::{self, Retry},
+    time,
+};
+use ipfs_kit_datasets::{Collection, is_commit};
+use ipfs_kit_server::http::access::is_secret;
+use ipfs_kit_web::{Body, ClientOptions, Request};
+
 use super::{MAX_FILES, RemoteFile};
-use crate::{
-    base::retry::{self, Retry},
-    cli::{Failure, output::printable::printable},
-    registry::{Collection, is_commit},
-    web::{self, Body, ClientOptions, Request},
+use crate::cli::{
+    Failure,
+    output::{printable::printable, warn},
 };
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
@@ -27,22 +40,24 @@ const MAX_REDIRECTS: usize = 8;
 const MAX_JSON_BYTES: u64 = 64 << 20;
 /// Attempts of one request: about a minute in all.
 const ATTEMPTS: u32 = 30;
+/// The longest wait for the end of a rate limit. The Hub's windows last five minutes.
+const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// The hash of a file, in hexadecimal digits.
-pub enum Checksum {
+pub(super) enum Checksum {
     /// SHA-256 of a large file.
     Lfs(String),
     /// Git's id of a blob.
     Git(String),
 }
 
-pub enum Hasher<'a> {
+pub(super) enum Hasher<'a> {
     Lfs(Sha256, &'a str),
     Git(Sha1, &'a str),
 }
 
 impl Checksum {
-    pub fn hasher(&self, size: u64) -> Hasher<'_> {
+    pub(super) fn hasher(&self, size: u64) -> Hasher<'_> {
         match self {
             Checksum::Lfs(hex) => Hasher::Lfs(Sha256::new(), hex),
             Checksum::Git(hex) => Hasher::Git(Sha1::new_with_prefix(format!("blob {size}\0")), hex),
@@ -51,14 +66,14 @@ impl Checksum {
 }
 
 impl Hasher<'_> {
-    pub fn update(&mut self, bytes: &[u8]) {
+    pub(super) fn update(&mut self, bytes: &[u8]) {
         match self {
             Hasher::Lfs(hash, _) => hash.update(bytes),
             Hasher::Git(hash, _) => hash.update(bytes),
         }
     }
 
-    pub fn matches(self) -> bool {
+    pub(super) fn matches(self) -> bool {
         match self {
             Hasher::Lfs(hash, hex) => HEXLOWER.encode(&hash.finalize()) == hex,
             Hasher::Git(hash, hex) => HEXLOWER.encode(&hash.finalize()) == hex,
@@ -89,6 +104,8 @@ struct LargeFile {
 
 /// A complete reply.
 struct Reply {
+    /// Where it came from, after redirects.
+    url: Url,
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
@@ -97,11 +114,13 @@ struct Reply {
 /// Why a request has failed.
 enum Failed {
     ForNow(String),
+    /// The rate limit is used up for this long.
+    Limited(String, Duration),
     ForGood(String),
 }
 
-pub struct Hub {
-    client: web::Client,
+pub(super) struct Hub {
+    client: ipfs_kit_web::Client,
     endpoint: Url,
     /// It is sent only to the endpoint, not to where that redirects.
     authorization: Option<HeaderValue>,
@@ -110,12 +129,21 @@ pub struct Hub {
     kind: Collection,
     repository: String,
     commit: String,
+    /// When the latest pause for the rate limit ends.
+    paused_until: Mutex<Instant>,
+    /// Where the files that take several requests were redirected to. Only the Hub counts requests.
+    redirects: Mutex<HashMap<String, Url>>,
+}
+
+/// Whether an endpoint is that of a node, which serves its versions as the Hub does.
+pub(super) fn is_node(endpoint: &str) -> bool {
+    endpoint.trim_end_matches('/').ends_with("/hf")
 }
 
 impl Hub {
     /// Resolves `[datasets/|models/]ORG/REPO[@REVISION]` to a commit. Without its prefix it is of
     /// the `kind` that is pushed.
-    pub async fn open(
+    pub(super) async fn open(
         endpoint: Option<String>,
         kind: Collection,
         text: &str,
@@ -128,7 +156,8 @@ impl Hub {
         };
         let (repository, revision) = text.split_once('@').unwrap_or((text, "main"));
         let repository = repository.trim_end_matches('/');
-        if crate::registry::check_name(repository).is_err() || repository.matches('/').count() > 1 {
+        if ipfs_kit_datasets::check_name(repository).is_err() || repository.matches('/').count() > 1
+        {
             return Err(Failure::new(
                 "invalid source: expected hf://ORG/REPO or hf://ORG/REPO@REVISION; choose files \
                  with `--include`",
@@ -139,22 +168,34 @@ impl Hub {
         let endpoint = endpoint
             .filter(|url| ["http", "https"].contains(&url.scheme()))
             .ok_or_else(|| Failure::new("invalid endpoint: expected an http:// or https:// URL"))?;
-        let client = web::Client::new(ClientOptions {
+        let client = ipfs_kit_web::Client::new(ClientOptions {
             uses_https_proxy: true,
             ..ClientOptions::default()
         });
         let mut hub = Hub {
             client: client.map_err(|error| Failure::new(error.to_string()))?,
+            authorization: authorization(&endpoint)?,
             endpoint,
-            authorization: authorization()?,
             timeout: timeout.unwrap_or(Duration::MAX),
             kind,
             repository: repository.into(),
             commit: String::new(),
+            paused_until: Mutex::new(time::now()),
+            redirects: Mutex::default(),
         };
 
-        let url = hub.api_url(&["revision", revision]);
-        let (Revision { sha }, _) = hub.get_json(&url).await?;
+        let url = hub.api_url(&[
+            "revision",
+            &percent_decode_str(revision).decode_utf8_lossy(),
+        ]);
+        let (Revision { sha }, _) = match hub.get_json(&url).await {
+            Err(Failure::Message(reason)) if revision.contains('/') => {
+                return Err(Failure::new(format!(
+                    "{reason}; all after the @ is the revision, so choose files with `--include`"
+                )));
+            }
+            found => found?,
+        };
         if !is_commit(&sha) {
             return Err(hub.failure("the server did not name a commit"));
         }
@@ -162,7 +203,7 @@ impl Hub {
         Ok(hub)
     }
 
-    pub fn exact_url(&self) -> String {
+    pub(super) fn exact_url(&self) -> String {
         let prefix = match self.kind {
             Collection::Dataset => "datasets/",
             Collection::Model => "",
@@ -170,7 +211,7 @@ impl Hub {
         format!("hf://{prefix}{}@{}", self.repository, self.commit)
     }
 
-    pub async fn list(&self) -> Result<Vec<RemoteFile>, Failure> {
+    pub(super) async fn list(&self) -> Result<Vec<RemoteFile>, Failure> {
         let mut first = self.api_url(&["tree", &self.commit]);
         first.set_query(Some("recursive=true&expand=false"));
 
@@ -207,10 +248,22 @@ impl Hub {
 
         let is_whole = range == (0..file.size);
         let limit = range.end - range.start;
-        let reply = self
-            .get(&self.url(names), (!is_whole).then_some(range), limit)
-            .await;
-        Ok(reply.map_err(|reason| file.failure(&reason))?.body)
+        let range = (!is_whole).then_some(range);
+
+        // The target of a redirect expires, and is then asked for again.
+        let known = self.redirects.lock().get(&file.path).cloned();
+        if let Some(url) = known
+            && let Ok(reply) = self.follow(url, range.as_ref(), limit).await
+        {
+            return Ok(reply.body);
+        }
+
+        let reply = self.get(&self.url(names), range, limit).await;
+        let reply = reply.map_err(|reason| file.failure(&reason))?;
+        if !is_whole && reply.url.origin() != self.endpoint.origin() {
+            self.redirects.lock().insert(file.path.clone(), reply.url);
+        }
+        Ok(reply.body)
     }
 
     fn url<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Url {
@@ -247,9 +300,24 @@ impl Hub {
             match self.follow(url.clone(), range.as_ref(), limit).await {
                 Ok(reply) => return Ok(reply),
                 Err(Failed::ForNow(_)) if attempts > 0 => retry.wait().await,
-                Err(Failed::ForNow(reason) | Failed::ForGood(reason)) => return Err(reason),
+                Err(Failed::Limited(_, pause)) if attempts > 0 => self.pause(pause).await,
+                Err(
+                    Failed::ForNow(reason) | Failed::Limited(reason, _) | Failed::ForGood(reason),
+                ) => return Err(reason),
             }
         }
+    }
+
+    /// Waits for the end of a rate limit. Of the requests that wait together, the first says so.
+    async fn pause(&self, length: Duration) {
+        let now = time::now();
+        if std::mem::replace(&mut *self.paused_until.lock(), now + length) <= now {
+            warn(&format!(
+                "the server's rate limit is reached; the import continues in {} s",
+                length.as_secs()
+            ));
+        }
+        tokio::time::sleep(length).await;
     }
 
     async fn follow(
@@ -320,6 +388,7 @@ impl Hub {
             }
         }
         Ok(Reply {
+            url: url.clone(),
             status: head.status,
             headers: head.headers,
             body: bytes.into(),
@@ -373,6 +442,7 @@ fn refusal(
     };
 
     match status.as_u16() {
+        429 if let Some(pause) = rest_of_window(headers) => Failed::Limited(reason, pause),
         429 | 500.. => Failed::ForNow(reason),
         401 | 403 => Failed::ForGood(format!(
             "{reason}; check the name, and set HF_TOKEN for a private or gated repository"
@@ -381,19 +451,36 @@ fn refusal(
     }
 }
 
-/// The token of `HF_TOKEN`, or the one that `hf auth login` has saved.
-fn authorization() -> Result<Option<HeaderValue>, Failure> {
-    let saved = || {
-        let default = || Some(std::env::home_dir()?.join(".cache/huggingface"));
-        let home = std::env::var_os("HF_HOME")
-            .map(PathBuf::from)
-            .or_else(default)?;
-        std::fs::read_to_string(home.join("token")).ok()
-    };
-    let token = std::env::var("HF_TOKEN")
-        .ok()
-        .or_else(saved)
-        .unwrap_or_default();
+/// The time until requests count anew, by `RateLimit: "NAME";r=LEFT;t=SECONDS` or `Retry-After`.
+fn rest_of_window(headers: &HeaderMap) -> Option<Duration> {
+    let text = |name: &str| headers.get(name)?.to_str().ok();
+    let limit = text("ratelimit").and_then(|fields| {
+        let mut fields = fields.split([';', ',']);
+        fields.find_map(|field| field.trim().strip_prefix("t="))
+    });
+    let seconds: u32 = limit.or_else(|| text("retry-after"))?.parse().ok()?;
+
+    // The server has rounded the seconds down.
+    let rest = Duration::from_secs(u64::from(seconds) + 1);
+    (rest <= MAX_PAUSE).then_some(rest)
+}
+
+/// The file in which `hf auth login` saves its token.
+fn token_file() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from);
+    let caches =
+        || variable("XDG_CACHE_HOME").or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    let home = || variable("HF_HOME").or_else(|| Some(caches()?.join("huggingface")));
+    variable("HF_TOKEN_PATH").or_else(|| Some(home()?.join("token")))
+}
+
+/// The token of `HF_TOKEN`, or the one that `hf auth login` has saved. A node's own token, with
+/// which the libraries read from it, is sent only to a node.
+fn authorization(endpoint: &Url) -> Result<Option<HeaderValue>, Failure> {
+    let suits = |token: &String| is_node(endpoint.as_str()) || !is_secret(token.trim());
+    let saved = || std::fs::read_to_string(token_file()?).ok().filter(suits);
+    let given = std::env::var("HF_TOKEN").ok().filter(suits);
+    let token = given.or_else(saved).unwrap_or_default();
     if token.trim().is_empty() {
         return Ok(None);
     }

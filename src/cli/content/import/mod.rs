@@ -10,23 +10,20 @@ use bytes::Bytes;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 
+use ipfs_kit_base::{OrderBy, dag::dir::check_name};
+use ipfs_kit_client::{
+    AddOptions, Client, push::Pending, streamed::FolderStream, survey::is_hidden_from_push,
+};
+use ipfs_kit_datasets::{COMPLETE_PARAM, Collection, Draft, SOURCE_PARAM};
+use ipfs_kit_ipfs::content::IgnoreRules;
+use ipfs_kit_jobs::name_some;
+use ipfs_kit_tier::{BucketAddress, BucketFolder, ListedObject};
+
 use self::hub::{Checksum, Hub};
 use super::push::FileChoice;
-use crate::{
-    base::OrderBy,
-    cli::{
-        Context, Failure,
-        output::{printable::printable, progress::Progress},
-    },
-    content::IgnoreRules,
-    dag::dir::check_name,
-    http::{
-        Client,
-        client::{AddOptions, push::Pending, streamed::FolderStream, survey::is_hidden_from_push},
-    },
-    jobs::name_some,
-    registry::{Collection, Draft, SOURCE_PARAM},
-    tier::{BucketAddress, BucketFolder, ListedObject},
+use crate::cli::{
+    Context, Failure,
+    output::{printable::printable, progress::Progress},
 };
 
 /// The size of one request, which is repeated as a whole if it fails.
@@ -36,35 +33,46 @@ const MAX_FILES: usize = 2_000_000;
 
 /// The options of a push from `hf://` or `s3://`.
 #[derive(Args, Debug)]
-pub struct SourceArgs {
+pub(super) struct SourceArgs {
     /// Import only what this rule names, such as '*.json'; may be repeated
     #[arg(long, value_name = "RULE")]
     include: Vec<String>,
     /// URL of the server to import from [default: HF_ENDPOINT or AWS_ENDPOINT_URL, else Hugging
-    /// Face or Amazon S3]
+    /// Face, the profile's server or Amazon S3]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
+    /// The bucket's region [default: AWS_REGION, the profile's, or us-east-1]
+    #[arg(long)]
+    region: Option<String>,
 }
 
 impl SourceArgs {
     /// Fails if options of an import were given for local or stored content.
-    pub fn check_unused(&self) -> Result<(), Failure> {
-        if self.include.is_empty() && self.endpoint.is_none() {
+    pub(super) fn check_unused(&self) -> Result<(), Failure> {
+        if self.include.is_empty() && self.endpoint.is_none() && self.region.is_none() {
             return Ok(());
         }
         Err(Failure::new(
-            "`--include` and `--endpoint` need a source at hf:// or s3://; to leave out local \
-             files, use `--ignore`",
+            "`--include`, `--endpoint` and `--region` need a source at hf:// or s3://; to leave \
+             out local files, use `--ignore`",
         ))
     }
 
-    fn endpoint_or(&self, variable: &str) -> Option<String> {
-        let inherited = std::env::var(variable).ok().filter(|url| !url.is_empty());
-        self.endpoint.clone().or(inherited)
+    /// The Hub's server. `HF_ENDPOINT` may be set for loading from a node, whose versions the user
+    /// does not mean to import.
+    fn hub_endpoint(&self) -> Result<Option<String>, Failure> {
+        let inherited = std::env::var("HF_ENDPOINT").ok();
+        match (&self.endpoint, inherited.filter(|url| !url.is_empty())) {
+            (None, Some(url)) if hub::is_node(&url) => Err(Failure::new(
+                "HF_ENDPOINT names an ipfs-kit node; unset it to import from the Hub, or pass that \
+                 URL with `--endpoint`",
+            )),
+            (given, inherited) => Ok(given.clone().or(inherited)),
+        }
     }
 }
 
-pub fn is_source(text: &str) -> bool {
+pub(super) fn is_source(text: &str) -> bool {
     text.starts_with("hf://") || text.starts_with("s3://")
 }
 
@@ -84,9 +92,10 @@ struct RemoteFile {
 }
 
 impl Source {
-    async fn list(&self) -> Result<Vec<RemoteFile>, Failure> {
-        let objects = match self {
-            Source::Hub(hub) => return hub.list().await,
+    /// Returns the files, and the keys of a bucket that cannot be those of files.
+    async fn list(&self) -> Result<(Vec<RemoteFile>, Vec<String>), Failure> {
+        let listing = match self {
+            Source::Hub(hub) => return Ok((hub.list().await?, Vec::new())),
             Source::Bucket(bucket) => bucket.objects_below(MAX_FILES).await?,
         };
 
@@ -96,7 +105,8 @@ impl Source {
             checksum: None,
             object: Some(object),
         };
-        Ok(objects.into_iter().map(file).collect())
+        let files = listing.objects.into_iter().map(file).collect();
+        Ok((files, listing.unusual_keys))
     }
 
     async fn read(&self, file: &RemoteFile, range: Range<u64>) -> Result<Bytes, Failure> {
@@ -136,7 +146,7 @@ impl RemoteFile {
     }
 }
 
-pub struct Import<'a> {
+pub(super) struct Import<'a> {
     pub client: &'a Client,
     pub context: &'a Context,
     pub progress: &'a Progress,
@@ -146,22 +156,30 @@ pub struct Import<'a> {
 
 impl Import<'_> {
     /// Adds the files at `url`, and records that source in the draft.
-    pub async fn run(
+    pub(super) async fn run(
         &self,
         kind: Collection,
         url: &str,
         draft: &mut Draft,
     ) -> Result<Pending, Failure> {
-        if draft.params.contains_key(SOURCE_PARAM) {
-            return Err(Failure::new(format!(
-                "an import sets the parameter `{SOURCE_PARAM}` itself; choose another name"
-            )));
+        for name in [SOURCE_PARAM, COMPLETE_PARAM] {
+            if draft.params.contains_key(name) {
+                return Err(Failure::new(format!(
+                    "an import sets the parameter `{name}` itself; choose another name"
+                )));
+            }
         }
         let (source, exact_url) = self.open(kind, url).await?;
         draft.params.insert(SOURCE_PARAM.into(), exact_url);
 
         let mut warnings = Vec::new();
-        let files = self.choose(source.list().await?, &mut warnings)?;
+        let (all, unusual_keys) = source.list().await?;
+        self.check_unusual(&unusual_keys, &mut warnings)?;
+        let count = count_for_loading(&all);
+        let files = self.choose(all, &mut warnings)?;
+        if matches!(source, Source::Hub(_)) && count_for_loading(&files) == count {
+            draft.params.insert(COMPLETE_PARAM.into(), "true".into());
+        }
         if files.is_empty() {
             return Err(Failure::new(format!(
                 "found no files to import below {}; to choose single files, name their folder and pass \
@@ -188,7 +206,7 @@ impl Import<'_> {
     /// Returns the source, and a URL that names its exact commit if it has one.
     async fn open(&self, kind: Collection, url: &str) -> Result<(Source, String), Failure> {
         if let Some(repository) = url.strip_prefix("hf://") {
-            let endpoint = self.source.endpoint_or("HF_ENDPOINT");
+            let endpoint = self.source.hub_endpoint()?;
             let hub = Hub::open(endpoint, kind, repository, self.context.timeout()).await?;
             let exact_url = hub.exact_url();
             return Ok((Source::Hub(Box::new(hub)), exact_url));
@@ -196,12 +214,44 @@ impl Import<'_> {
 
         let address = BucketAddress {
             url: url.into(),
-            endpoint: self.source.endpoint_or("AWS_ENDPOINT_URL"),
-            region: None,
+            endpoint: self.source.endpoint.clone(),
+            region: self.source.region.clone(),
         };
         let options = self.context.settings()?.tiers(&self.context.config()?);
-        let bucket = BucketFolder::new(address, &options)?;
+        let bucket = BucketFolder::for_reading(address, &options)?;
         Ok((Source::Bucket(Box::new(bucket)), url.into()))
+    }
+
+    /// Fails if the rules select a key that is no path. One that ends in a slash marks a folder.
+    fn check_unusual(&self, keys: &[String], warnings: &mut Vec<String>) -> Result<(), Failure> {
+        let is_selected = self.selection()?;
+        let (marks, files): (Vec<_>, Vec<_>) = keys
+            .iter()
+            .filter(|key| is_selected(key))
+            .partition(|key| key.is_empty() || key.ends_with('/'));
+
+        if !files.is_empty() {
+            return Err(Failure::new(printable(&format!(
+                "failed to import {}: no file can have such a path; rename them in the bucket, or \
+                 leave them out with `--ignore`",
+                name_some(&files)
+            ))));
+        }
+        if !marks.is_empty() {
+            warnings.push(format!(
+                "left out the bytes of objects that mark folders: {}",
+                name_some(&marks)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether `--include` and `--ignore` select a path.
+    fn selection(&self) -> Result<impl Fn(&str) -> bool, Failure> {
+        let takes_all = self.source.include.is_empty();
+        let included = rules(&self.source.include)?;
+        let ignored = rules(&self.files.ignore)?;
+        Ok(move |path: &str| (takes_all || names(&included, path)) && !names(&ignored, path))
     }
 
     /// The files that a push of the same local folder would take, in the order of its walk.
@@ -210,20 +260,15 @@ impl Import<'_> {
         all: Vec<RemoteFile>,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<RemoteFile>, Failure> {
-        let included = rules(&self.source.include)?;
-        let ignored = rules(&self.files.ignore)?;
+        let is_selected = self.selection()?;
 
         let mut files = Vec::new();
         let mut hidden = Vec::new();
-        for file in all {
+        for file in all.into_iter().filter(|file| is_selected(&file.path)) {
             for name in file.path.split('/') {
                 check_name(name.as_bytes()).map_err(|error| file.failure(&error.to_string()))?;
             }
 
-            let is_included = self.source.include.is_empty() || names(&included, &file.path);
-            if !is_included || names(&ignored, &file.path) {
-                continue;
-            }
             let mut parts = file.path.split('/').map(OsStr::new);
             if !self.files.hidden && parts.any(is_hidden_from_push) {
                 hidden.push(file.path);
@@ -233,6 +278,17 @@ impl Import<'_> {
         }
 
         files.order_by(|a, b| a.path.split('/').cmp(b.path.split('/')));
+        // Some programs mark a folder of a bucket by an empty object of its name.
+        files.dedup_by(|next, mark| {
+            let is_below = |rest: &str| rest.starts_with('/');
+            let is_mark = mark.object.is_some()
+                && mark.size == 0
+                && next.path.strip_prefix(&mark.path).is_some_and(is_below);
+            if is_mark {
+                std::mem::swap(next, mark);
+            }
+            is_mark
+        });
         for pair in files.windows(2) {
             let rest = pair[1].path.strip_prefix(&pair[0].path);
             if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
@@ -301,6 +357,12 @@ impl Import<'_> {
         folder.finish().await;
         Ok(())
     }
+}
+
+/// The number of files without the one that the Hub adds for Git, and that no library reads.
+fn count_for_loading(files: &[RemoteFile]) -> usize {
+    let loaded = files.iter().filter(|file| file.path != ".gitattributes");
+    loaded.count()
 }
 
 fn rules(lines: &[String]) -> Result<IgnoreRules, Failure> {

@@ -4,17 +4,14 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 
-use crate::{
-    cli::{Failure, output},
-    http::{
-        Client,
-        model::{MetaPage, MetaRecord},
-    },
-    metadata::files::TableWriter,
-};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_metadata::files::TableWriter;
+use ipfs_kit_server::http::model::{MetaPage, MetaRecord};
+
+use crate::cli::{Failure, output};
 
 #[derive(Args, Debug)]
-pub struct ExportArgs {
+pub(super) struct ExportArgs {
     /// Write a table for spreadsheets, with a column for each property
     #[arg(long)]
     csv: bool,
@@ -23,7 +20,7 @@ pub struct ExportArgs {
     parquet: bool,
 }
 
-pub async fn run(args: ExportArgs, client: &Client) -> Result<(), Failure> {
+pub(super) async fn run(args: ExportArgs, client: &Client) -> Result<(), Failure> {
     match args {
         #[cfg(feature = "parquet")]
         ExportArgs { parquet: true, .. } => super::parquet_file::export(client).await,
@@ -38,7 +35,7 @@ pub async fn run(args: ExportArgs, client: &Client) -> Result<(), Failure> {
 }
 
 /// Reads all records page by page, and calls `each` with every page.
-pub async fn pages(
+pub(super) async fn pages(
     client: &Client,
     mut each: impl FnMut(Vec<MetaRecord>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -48,7 +45,7 @@ pub async fn pages(
             .iter()
             .map(|after| ("after", after.as_str()))
             .collect::<Vec<_>>();
-        let page: MetaPage = client.get_json("/api/v1/meta/all", &query).await?;
+        let page: MetaPage = client.call(routes::META_ALL, &query).await?;
         each(page.records)?;
 
         match page.next {

@@ -10,24 +10,23 @@ use clap::{Args, ValueEnum};
 use futures::{StreamExt, stream::FuturesOrdered};
 use jiff::{Timestamp, tz::TimeZone};
 
-use crate::{
-    base::{time, units::plural},
-    cli::{Context, Failure, output::printable::printable},
-    http::{
-        Client,
-        client::ClientError,
-        model::{MetaImported, MetaRecord, MetaRecords},
-    },
-    metadata::files::{Import, Options},
+use ipfs_kit_base::{time, units::plural};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_metadata::files::{Import, Options};
+use ipfs_kit_server::http::{
+    model::{MetaImported, MetaRecord},
+    rest::metadata::MetaWrite,
 };
 
+use crate::cli::{Context, Failure, output::printable::printable};
+
 /// Maximum size of the records in one request, below the API's limit of 256 KiB per request.
-pub const REQUEST_BYTES: usize = 192 * 1024;
+pub(super) const REQUEST_BYTES: usize = 192 * 1024;
 /// Number of concurrent requests, enough to keep both the client and the node busy.
 const CONCURRENT_REQUESTS: usize = 4;
 
 #[derive(Args, Debug)]
-pub struct ImportArgs {
+pub(super) struct ImportArgs {
     /// The file; - is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
@@ -40,6 +39,9 @@ pub struct ImportArgs {
     /// The decimal mark, for numbers such as 1,234 [default: inferred from the other numbers]
     #[arg(long, value_name = "MARK")]
     decimal: Option<DecimalMark>,
+    /// Replace whole records, and so remove the fields that a row lacks or leaves empty
+    #[arg(long)]
+    replace: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
@@ -74,7 +76,11 @@ impl ImportArgs {
     }
 }
 
-pub async fn run(args: ImportArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(
+    args: ImportArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
     let in_file = |reason: String| format!("{}: {}", args.file.display(), printable(&reason));
     let file = seekable(&args.file).map_err(|error| Failure::new(in_file(error.to_string())))?;
@@ -85,7 +91,7 @@ pub async fn run(args: ImportArgs, client: &Client, context: &Context) -> Result
         read.map(|(cid, record)| MetaRecord::of(cid, record))
             .map_err(in_file)
     });
-    let stored = store(records, client).await;
+    let stored = store(records, args.replace, client).await;
     for note in import.notes().iter() {
         context.note(&format!("note: {}", printable(note)));
     }
@@ -115,18 +121,19 @@ fn seekable(path: &Path) -> io::Result<File> {
     Ok(copy)
 }
 
-async fn send(client: &Client, records: Vec<MetaRecord>) -> Result<MetaImported, ClientError> {
-    client
-        .post_json("/api/v1/meta/import", &MetaRecords { records })
-        .await
-}
-
 /// Stores the records up to the first invalid one. They are sent in concurrent batches, which may
 /// be applied in any order.
-pub async fn store(
+pub(super) async fn store(
     records: impl Iterator<Item = Result<MetaRecord, String>>,
+    replace: bool,
     client: &Client,
 ) -> Result<MetaImported, Failure> {
+    let send = |records| async move {
+        let request = MetaWrite { records, replace };
+        let sending = client.post(routes::META_IMPORT, &request);
+        sending.await
+    };
+
     let mut in_flight = FuturesOrdered::new();
     let mut total = MetaImported::default();
     let mut batch = Vec::new();
@@ -144,7 +151,7 @@ pub async fn store(
 
         let bytes = serde_json::to_vec(&record).map_or(0, |json| json.len());
         if batch_bytes + bytes > REQUEST_BYTES {
-            in_flight.push_back(send(client, std::mem::take(&mut batch)));
+            in_flight.push_back(send(std::mem::take(&mut batch)));
             batch_bytes = 0;
         }
         if in_flight.len() == CONCURRENT_REQUESTS
@@ -157,7 +164,7 @@ pub async fn store(
     }
 
     if !batch.is_empty() {
-        in_flight.push_back(send(client, batch));
+        in_flight.push_back(send(batch));
     }
     while let Some(stored) = in_flight.next().await {
         total.imported += stored?.imported;

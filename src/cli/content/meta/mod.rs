@@ -8,27 +8,23 @@ mod show;
 mod write;
 
 use clap::{Args, Subcommand};
-use serde_json::json;
 
-pub use self::write::extend;
+use ipfs_kit_base::units::plural;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_metadata::query::MAX_LIMIT;
+use ipfs_kit_server::http::model::{
+    MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced,
+};
+
+pub(crate) use self::write::extend;
 use self::{
     show::{details, line, rebase},
     write::{PutArgs, RemoveOutput},
 };
-use crate::{
-    base::units::plural,
-    cli::{
-        Context, Failure, Need, json_help,
-        output::{lines, printable::printable, warn},
-        reach,
-    },
-    http::{
-        Client,
-        model::{
-            MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced,
-        },
-    },
-    metadata::query::MAX_LIMIT,
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::{lines, printable::printable, warn},
+    reach,
 };
 
 /// The number of records that `meta query` returns without `--limit`.
@@ -39,14 +35,14 @@ const DEFAULT_QUERY_LIMIT: u32 = 100;
 #[command(after_help = "Examples:
   ipfs-kit meta put CID --title \"Annual report\" --tag report
   ipfs-kit meta query 'tag=report time>7d'")]
-pub struct MetaArgs {
+pub(crate) struct MetaArgs {
     #[command(subcommand)]
     command: MetaCommand,
 }
 
 #[derive(Subcommand, Debug)]
 enum MetaCommand {
-    /// Write this node's record about a CID, replacing its earlier one
+    /// Set the given fields in this node's record about a CID
     #[command(after_help = json_help::<MetaRecord>("The type and size are detected if this node \
 has the content.
 
@@ -123,7 +119,8 @@ Examples:
     /// Import records from JSON or a table, as this node's own
     #[command(after_help = json_help::<MetaImported>("Reads JSON lines, a JSON array, or a table \
 with commas, semicolons or tabs between its cells. Only `cid` is required; unknown columns become \
-properties. Rows about the same CID are merged. Notes on standard error say what was assumed.
+properties. A record keeps the fields that its row lacks or leaves empty. Rows about the same CID \
+are merged. Notes on standard error say what was assumed.
 
 Examples:
   ipfs-kit meta export | ipfs-kit --api-url OTHER meta import"))]
@@ -144,7 +141,7 @@ fn warn_if_truncated(found: usize, limit: u32) {
     ));
 }
 
-pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
     let need = match args.command {
         MetaCommand::Locations { .. } | MetaCommand::Sync => Need::Daemon,
         MetaCommand::Put(_) | MetaCommand::Import(_) => Need::Write,
@@ -164,7 +161,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
     match command {
         MetaCommand::Put(args) => write::put(*args, client, context).await,
         MetaCommand::Get { cid } => {
-            let mut output: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
+            let mut output: MetaRecords = client.call(routes::META, &[("arg", &cid)]).await?;
             rebase(&mut output.records, context)?;
             if output.records.is_empty() {
                 return Err(Failure::new(format!(
@@ -183,7 +180,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             let text = conditions.join(" ");
             let count = limit.to_string();
             let query = [("q", text.as_str()), ("order", &order), ("limit", &count)];
-            let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
+            let mut output: MetaFound = client.call(routes::META_QUERY, &query).await?;
             rebase(&mut output.records, context)?;
 
             warn_if_truncated(output.records.len(), limit);
@@ -206,7 +203,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             })
         }
         MetaCommand::Stats => {
-            let output: MetaStats = client.get_json("/api/v1/meta/stats", &[]).await?;
+            let output: MetaStats = client.call(routes::META_STATS, &[]).await?;
             context.show(&output, || {
                 format!(
                     "{} records, {} removed; digest {}",
@@ -216,7 +213,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
         }
         MetaCommand::Locations { cid } => {
             let output: MetaLocations = client
-                .get_json("/api/v1/meta/locations", &[("arg", &cid)])
+                .call(routes::META_LOCATIONS, &[("arg", &cid)])
                 .await?;
             if output.locations.is_empty() {
                 return Err(Failure::new(format!("no known node has a copy of {cid}")));
@@ -231,7 +228,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
         MetaCommand::Sync => {
             // The node replies only after it has received all records.
             let client = client.clone().with_timeout(context.timeout_or(None));
-            let output: MetaSynced = client.post_json("/api/v1/meta/sync", &json!({})).await?;
+            let output: MetaSynced = client.call(routes::META_SYNC, &[]).await?;
             context.show(&output, || {
                 format!(
                     "{} from {}",

@@ -10,12 +10,12 @@ use parquet::{
     schema::{parser::parse_message_type, types::Type},
 };
 
+use ipfs_kit_client::Client;
+use ipfs_kit_metadata::{Property, files::column_name};
+use ipfs_kit_server::http::model::MetaRecord;
+
 use super::export::pages;
-use crate::{
-    cli::{Failure, output},
-    http::{Client, model::MetaRecord},
-    metadata::{Property, files::column_name},
-};
+use crate::cli::{Failure, output};
 
 /// The columns before those of the properties, in the order of [`write_group`].
 const SCHEMA: &str = "message records {
@@ -46,7 +46,7 @@ fn physical(value: &Property) -> Physical {
     }
 }
 
-pub async fn export(client: &Client) -> Result<(), Failure> {
+pub(super) async fn export(client: &Client) -> Result<(), Failure> {
     let failed =
         |error: ParquetError| Failure::new(format!("failed to write the Parquet file: {error}"));
 

@@ -1,15 +1,14 @@
 //! Formats metadata records as text.
 
-use crate::{
-    cli::{
-        Context, Failure,
-        output::{bytes, printable::printable},
-    },
-    http::model::MetaRecord,
+use ipfs_kit_server::http::model::MetaRecord;
+
+use crate::cli::{
+    Context, Failure,
+    output::{bytes, printable::printable},
 };
 
 /// Converts the CIDs of records to the multibase of `--cid-base`.
-pub fn rebase(records: &mut [MetaRecord], context: &Context) -> Result<(), Failure> {
+pub(super) fn rebase(records: &mut [MetaRecord], context: &Context) -> Result<(), Failure> {
     let mut cids = records
         .iter_mut()
         .flat_map(|record| std::iter::once(&mut record.cid).chain(&mut record.derived_from));
@@ -17,7 +16,7 @@ pub fn rebase(records: &mut [MetaRecord], context: &Context) -> Result<(), Failu
 }
 
 /// A record on one line.
-pub fn line(record: &MetaRecord) -> String {
+pub(super) fn line(record: &MetaRecord) -> String {
     let mut out = record.cid.clone();
     for text in record.name.iter().chain(&record.title) {
         out.push_str(&format!("  {text}"));
@@ -42,7 +41,7 @@ pub fn line(record: &MetaRecord) -> String {
 }
 
 /// A record with all its fields, on several lines.
-pub fn details(record: &MetaRecord) -> String {
+pub(super) fn details(record: &MetaRecord) -> String {
     let mut out = line(record);
     let properties: Vec<_> = record
         .properties

@@ -3,23 +3,22 @@
 use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
+
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_metadata::{Property, files};
+use ipfs_kit_server::http::{
+    model::{MetaRecord, MetaRecords},
+    rest::metadata::{MetaRemoval, MetaWrite},
+};
 
 use super::{
     import::{REQUEST_BYTES, store},
     show::{details, rebase},
 };
-use crate::{
-    cli::{Context, Failure, output::lines},
-    http::{
-        Client,
-        model::{MetaRecord, MetaRecords},
-    },
-    metadata::{Property, files},
-};
+use crate::cli::{Context, Failure, output::lines};
 
 #[derive(Args, Debug)]
-pub struct PutArgs {
+pub(super) struct PutArgs {
     /// The content that the record describes
     #[arg(value_name = "CID")]
     cid: String,
@@ -54,10 +53,13 @@ pub struct PutArgs {
     /// A custom property, such as pages=12; may be repeated
     #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
     properties: Vec<(String, Property)>,
+    /// Replace the whole record, and so remove the fields that are not given
+    #[arg(long)]
+    replace: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct RemoveOutput {
+pub(super) struct RemoveOutput {
     /// CIDs whose records were removed
     removed: Vec<String>,
 }
@@ -68,7 +70,7 @@ fn property(text: &str) -> Result<(String, Property), String> {
     Ok((name.to_owned(), value))
 }
 
-pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     let mut record = MetaRecord::default();
     record.cid = args.cid;
     record.name = args.name;
@@ -81,10 +83,11 @@ pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<()
     record.derived_from = args.derived_from;
     record.locations = args.locations.into_iter().collect();
     record.properties = args.properties.into_iter().collect();
-    let request = MetaRecords {
+    let request = MetaWrite {
         records: vec![record],
+        replace: args.replace,
     };
-    let mut stored: MetaRecords = client.post_json("/api/v1/meta", &request).await?;
+    let mut stored: MetaRecords = client.post(routes::META_SET, &request).await?;
 
     rebase(&mut stored.records, context)?;
     let output = stored.records.pop().unwrap_or_default();
@@ -92,7 +95,7 @@ pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<()
 }
 
 /// Adds the name, title, size and tags of each record to this node's record about its CID.
-pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), Failure> {
+pub(crate) async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), Failure> {
     let own_id = Some(client.id().await?.id);
 
     let mut records = Vec::new();
@@ -105,7 +108,7 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
         ..
     } in additions
     {
-        let known: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
+        let known: MetaRecords = client.call(routes::META, &[("arg", &cid)]).await?;
         let mut own = known
             .records
             .into_iter()
@@ -120,10 +123,16 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
         records.push(own);
     }
 
-    store(records.into_iter().map(Ok), client).await.map(drop)
+    store(records.into_iter().map(Ok), false, client)
+        .await
+        .map(drop)
 }
 
-pub async fn rm(cids: Vec<String>, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn rm(
+    cids: Vec<String>,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     remove(client, &cids).await?;
     let output = RemoveOutput { removed: cids };
     context.show(&output, || {
@@ -142,7 +151,12 @@ async fn remove(client: &Client, cids: &[String]) -> Result<(), Failure> {
 
     for (number, batch) in cids.chunks(batch_size).enumerate() {
         match client
-            .post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": batch}))
+            .post(
+                routes::META_RM,
+                &MetaRemoval {
+                    cids: batch.to_vec(),
+                },
+            )
             .await
         {
             Err(error) if number > 0 => {

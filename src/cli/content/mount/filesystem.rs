@@ -25,6 +25,11 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_base::{Tasks, dag::DagPath, platform};
+use ipfs_kit_server::http::rest::entries::{
+    EntryReply, EntrySelection, EntryType, escape, unescape,
+};
+
 use super::{
     inodes::{Inode, Inodes},
     listing::Listing,
@@ -32,11 +37,6 @@ use super::{
     reader::Reader,
     remote::Remote,
     small_files::SmallFiles,
-};
-use crate::{
-    base::{Tasks, platform},
-    dag::DagPath,
-    http::rest::entries::{EntryReply, EntrySelection, EntryType, escape, unescape},
 };
 
 /// How long the kernel may cache a reply. The mounted content is immutable.
@@ -53,13 +53,13 @@ const DOT_ENTRIES: u64 = 2;
 
 /// The listed folders that stay known after they are closed; a program that walks a tree returns to
 /// the outer ones.
-pub const MAX_RECENT_FOLDERS: usize = 16;
+pub(super) const MAX_RECENT_FOLDERS: usize = 16;
 
 /// The FUSE device, which the session provides once it has mounted.
-pub type Device = Arc<OnceLock<File>>;
+pub(super) type Device = Arc<OnceLock<File>>;
 
 /// The mounted file system.
-pub struct Mounted {
+pub(super) struct Mounted {
     shared: Arc<Shared>,
     runtime: Handle,
     tasks: Tasks,
@@ -214,7 +214,7 @@ impl Shared {
 }
 
 impl Mounted {
-    pub fn new(remote: Remote, inodes: Inodes, bytes: u64, device: Device) -> Mounted {
+    pub(super) fn new(remote: Remote, inodes: Inodes, bytes: u64, device: Device) -> Mounted {
         let tasks = Tasks::new();
         let root = inodes
             .get(INodeNo::ROOT)

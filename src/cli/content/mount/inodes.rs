@@ -10,14 +10,10 @@ use std::{
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 use rustix::process::{getegid, geteuid};
 
-use crate::{
-    base::time,
-    cli::content::pull::record::join,
-    http::{
-        client::executables::Executables,
-        rest::entries::{EntryReply, EntryType, escape, unescape},
-    },
-};
+use ipfs_kit_base::time;
+use ipfs_kit_client::pull::record::join;
+use ipfs_kit_datasets::Modes;
+use ipfs_kit_server::http::rest::entries::{EntryReply, EntryType, escape, unescape};
 
 const ROOT: u64 = 1;
 /// The size of reads that programs are advised to make.
@@ -25,7 +21,7 @@ const READ_BYTES: u32 = 128 * 1024;
 /// The unit of `st_blocks`.
 const SECTOR_BYTES: u64 = 512;
 
-pub struct Inode {
+pub(super) struct Inode {
     pub number: u64,
     pub parent: u64,
     /// The CID or path that identifies the node in API requests.
@@ -38,19 +34,19 @@ pub struct Inode {
     pub only_entry: Option<Box<EntryReply>>,
 }
 
-pub struct Inodes {
+pub(super) struct Inodes {
     /// Each inode and the kernel's reference count, by inode number.
     known: HashMap<u64, (Arc<Inode>, u64)>,
     /// The modification time of nodes that record none. With a constant, rsync and caches would
     /// mistake two versions of a file for the same one.
     mounted_at: SystemTime,
-    executables: Executables,
+    modes: Modes,
     user: u32,
     group: u32,
 }
 
 impl Inodes {
-    pub fn new(address: String, mut node: EntryReply, executables: Executables) -> Inodes {
+    pub(super) fn new(address: String, mut node: EntryReply, modes: Modes) -> Inodes {
         let mut only_entry = None;
         if node.kind != EntryType::Directory {
             let name = escape(address.rsplit('/').next().unwrap_or_default().as_bytes());
@@ -77,13 +73,13 @@ impl Inodes {
         Inodes {
             known: HashMap::from([(ROOT, (Arc::new(root), u64::MAX))]),
             mounted_at: UNIX_EPOCH + Duration::from_millis(time::unix_ms()),
-            executables,
+            modes,
             user: geteuid().as_raw(),
             group: getegid().as_raw(),
         }
     }
 
-    pub fn get(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
+    pub(super) fn get(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
         self.known
             .get(&number.0)
             .map(|(inode, _)| inode.clone())
@@ -92,7 +88,7 @@ impl Inodes {
 
     /// The inode number of an entry. It is a hash of the path, so it stays the same after the kernel
     /// forgets the entry.
-    pub fn number_of(&self, parent: &Inode, node: &EntryReply) -> u64 {
+    pub(super) fn number_of(&self, parent: &Inode, node: &EntryReply) -> u64 {
         let mut hasher = DefaultHasher::new();
         (parent.number, &node.name).hash(&mut hasher);
 
@@ -108,12 +104,13 @@ impl Inodes {
     }
 
     /// Counts a reference to an entry.
-    pub fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
+    pub(super) fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
         let number = self.number_of(parent, node);
         let path = join(&parent.path, &unescape(&node.name)).to_vec();
         let mut node = node.clone();
-        if node.kind == EntryType::File && self.executables.contains(&path) {
-            node.mode.get_or_insert(0o755);
+        if node.kind == EntryType::File {
+            node.mode
+                .get_or_insert(self.modes.of_file(&path).bits(0o022));
         }
 
         let (_, references) = self.known.entry(number).or_insert_with(|| {
@@ -138,7 +135,7 @@ impl Inodes {
     }
 
     /// Releases `count` references, and removes the inode when none are left.
-    pub fn forget(&mut self, number: INodeNo, count: u64) {
+    pub(super) fn forget(&mut self, number: INodeNo, count: u64) {
         let Some((_, references)) = self.known.get_mut(&number.0) else {
             return;
         };
@@ -149,7 +146,7 @@ impl Inodes {
     }
 
     /// The attributes of a node, with the same modes that `get` would write.
-    pub fn attributes(&self, number: u64, node: &EntryReply) -> FileAttr {
+    pub(super) fn attributes(&self, number: u64, node: &EntryReply) -> FileAttr {
         let recorded = node
             .mode
             .filter(|mode| mode & 0o7777 != 0)

@@ -8,8 +8,9 @@ use fuser::Errno;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
+use ipfs_kit_server::http::rest::entries::{EntryReply, EntrySelection, MAX_CIDS};
+
 use super::remote::Remote;
-use crate::http::rest::entries::{EntryReply, EntrySelection, MAX_CIDS};
 
 /// For each entry that a program has asked for, this many more are described.
 const AHEAD_FACTOR: usize = 3;
@@ -17,7 +18,7 @@ const MAX_AHEAD: usize = 4 * MAX_CIDS;
 /// After this long, a lookup asks for its own entry: the others may lack their blocks.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-pub struct Listing {
+pub(super) struct Listing {
     /// The names and CIDs, in the folder's order.
     pub links: Vec<EntryReply>,
     described: Vec<OnceLock<EntryReply>>,
@@ -28,7 +29,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    pub fn new(links: Vec<EntryReply>, is_walked: bool) -> Listing {
+    pub(super) fn new(links: Vec<EntryReply>, is_walked: bool) -> Listing {
         let names = links.iter().map(|link| link.name.clone());
         Listing {
             described: links.iter().map(|_| OnceLock::new()).collect(),
@@ -40,18 +41,18 @@ impl Listing {
     }
 
     /// The entry at a position with its type and size, if those are known.
-    pub fn described(&self, position: usize) -> Option<&EntryReply> {
+    pub(super) fn described(&self, position: usize) -> Option<&EntryReply> {
         self.described.get(position)?.get()
     }
 
     /// Whether a program has asked for the folder's entries, or at least for many of them.
-    pub fn is_in_use(&self) -> bool {
+    pub(super) fn is_in_use(&self) -> bool {
         let lookups = *self.lookups.lock();
         lookups >= self.links.len().min(MAX_CIDS) / 2 && (lookups > 1 || self.is_walked)
     }
 
     /// Looks up a name in the folder at `address`.
-    pub async fn find(
+    pub(super) async fn find(
         &self,
         remote: &Remote,
         address: &str,
@@ -102,7 +103,7 @@ impl Listing {
                 let _ = self.described[*position].set(EntryReply { name, ..entry });
             }
             // Reading to the end lets the connection be used again.
-            lines.next::<EntryReply>().await.ok()
+            lines.next().await.ok()
         };
         join_all(wanted.chunks(MAX_CIDS).map(request)).await;
     }

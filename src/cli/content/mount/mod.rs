@@ -25,11 +25,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 #[cfg(target_os = "linux")]
-pub use session::run;
+pub(crate) use session::run;
 
 /// The warnings that commands show. fuser warns of every optional call that a file system lacks,
 /// and of its reply to a listing, which `filesystem` has sent before it.
-pub const LOG_FILTER: &str = "warn,fuser=error,fuser::reply=off";
+pub(crate) const LOG_FILTER: &str = "warn,fuser=error,fuser::reply=off";
 
 /// Runs until Ctrl-C, or until the folder is unmounted.
 #[derive(Args, Debug)]
@@ -42,7 +42,7 @@ Examples:
   ipfs-kit mount dataset:pets@1 pets
   ipfs-kit mount CID2 data --timeout 10s"
 )]
-pub struct MountArgs {
+pub(crate) struct MountArgs {
     /// A CID, /ipns/NAME, dataset:NAME@VERSION or model:NAME@VERSION, or a path below one
     #[arg(value_name = "CID[/PATH]")]
     reference: String,

@@ -11,24 +11,30 @@ const ALIGNMENT: usize = 8;
 
 /// The values of `d_type`.
 #[derive(Clone, Copy)]
-pub enum NameType {
+pub(super) enum NameType {
     Unknown = 0,
     Folder = 4,
     File = 8,
     Link = 10,
 }
 
-pub struct NamesReply(Vec<u8>);
+pub(super) struct NamesReply(Vec<u8>);
 
 impl NamesReply {
-    pub fn new(request: u64) -> NamesReply {
+    pub(super) fn new(request: u64) -> NamesReply {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes[8..].copy_from_slice(&request.to_ne_bytes());
         NamesReply(bytes)
     }
 
     /// Adds an entry. False if it does not fit.
-    pub fn add(&mut self, inode: u64, next_offset: u64, kind: NameType, name: &[u8]) -> bool {
+    pub(super) fn add(
+        &mut self,
+        inode: u64,
+        next_offset: u64,
+        kind: NameType,
+        name: &[u8],
+    ) -> bool {
         let end = (self.0.len() + ENTRY_BYTES + name.len()).next_multiple_of(ALIGNMENT);
         if end > MAX_BYTES {
             return false;
@@ -44,7 +50,7 @@ impl NamesReply {
     }
 
     /// The bytes for one write to the device.
-    pub fn finish(mut self) -> Vec<u8> {
+    pub(super) fn finish(mut self) -> Vec<u8> {
         let length = self.0.len() as u32;
         self.0[..4].copy_from_slice(&length.to_ne_bytes());
         self.0

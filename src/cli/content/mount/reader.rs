@@ -15,8 +15,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use ipfs_kit_base::{Tasks, time};
+
 use super::{inodes::Inode, remote::Remote};
-use crate::base::{Tasks, time};
 
 /// Maximum total size of the segments of all files.
 const MAX_BYTES: u64 = 96 << 20;
@@ -50,7 +51,7 @@ struct Segment {
     _download: Arc<AbortOnDropHandle<()>>,
 }
 
-pub struct Reader {
+pub(super) struct Reader {
     remote: Remote,
     tasks: Tasks,
     segments: Mutex<Vec<Segment>>,
@@ -77,7 +78,7 @@ impl Segment {
 }
 
 impl Reader {
-    pub fn new(remote: Remote, tasks: Tasks) -> Reader {
+    pub(super) fn new(remote: Remote, tasks: Tasks) -> Reader {
         Reader {
             remote,
             tasks,
@@ -86,7 +87,7 @@ impl Reader {
     }
 
     /// All bytes of a range within the file that is open as `handle`.
-    pub async fn read(
+    pub(super) async fn read(
         &self,
         handle: u64,
         file: &Inode,
@@ -125,7 +126,7 @@ impl Reader {
         Ok(pieces)
     }
 
-    pub fn close(&self, handle: u64) {
+    pub(super) fn close(&self, handle: u64) {
         self.segments().retain(|segment| segment.handle != handle);
     }
 

@@ -8,27 +8,24 @@ use std::{
 use bytes::Bytes;
 use fuser::Errno;
 
-use crate::{
-    base::{
-        HasKind, Kind,
-        retry::{self, Retry},
-        time,
-    },
-    cli::output::printable::printable,
-    http::{
-        Client, ClientError,
-        rest::entries::{EntryReply, EntrySelection},
-    },
+use ipfs_kit_base::{
+    HasKind, Kind,
+    retry::{self, Retry},
+    time,
 };
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_server::http::rest::entries::{EntryReply, EntrySelection};
+
+use crate::cli::output::printable::printable;
 
 #[derive(Clone)]
-pub struct Remote {
+pub(super) struct Remote {
     pub client: Client,
     pub timeout: Duration,
 }
 
 impl Remote {
-    pub async fn entries(
+    pub(super) async fn entries(
         &self,
         address: &str,
         select: EntrySelection,
@@ -48,7 +45,7 @@ impl Remote {
     }
 
     /// Passes exactly this range of a file to `on_data`, or fails.
-    pub async fn read(
+    pub(super) async fn read(
         &self,
         address: &str,
         mut range: Range<u64>,
@@ -93,9 +90,6 @@ impl Remote {
     fn check_retry(&self, address: &str, error: &ClientError, since: Instant) -> Result<(), Errno> {
         let retry_timeout = match error.kind() {
             Kind::Offline | Kind::Busy => self.timeout,
-            // An earlier release gives no kind for an error within a stream. A stopping daemon
-            // sends it at once, a missing block after the timeout.
-            Kind::Bug => self.timeout / 2,
             _ => Duration::ZERO,
         };
 

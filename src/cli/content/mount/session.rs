@@ -4,27 +4,23 @@ use std::{fs, io, os::fd::AsFd, path::Path};
 
 use fuser::{Config, MountOption, Session, SessionACL};
 
+use ipfs_kit_base::spawn_blocking;
+use ipfs_kit_client::{Client, origin::Base};
+use ipfs_kit_datasets::{Modes, split_reference};
+use ipfs_kit_ipfs::names::ContentPath;
+use ipfs_kit_server::http::rest::entries::unescape;
+
 use super::{
     MountArgs,
     filesystem::{Device, Mounted},
     inodes::Inodes,
     remote::Remote,
 };
-use crate::{
-    base::spawn_blocking,
-    cli::{
-        Context, Failure, Need, content::registry::warn, node::daemon::Stop, reach, upload::failure,
-    },
-    http::{
-        Client,
-        client::{executables::Executables, origin::Base},
-        rest::entries::unescape,
-    },
-    names::ContentPath,
-    registry::split_reference,
+use crate::cli::{
+    Context, Failure, Need, content::registry::warn, node::daemon::Stop, reach, upload::failure,
 };
 
-pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     let MountArgs {
         reference,
         dir,
@@ -37,7 +33,7 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
 
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client().clone().for_poor_link()?;
-    let (path, executables) = content_path(&client, &reference, context).await?;
+    let (path, modes) = content_path(&client, &reference, context).await?;
     let root = client.entry(&path).await?;
     let address = String::from_utf8_lossy(&unescape(&root.name)).into_owned();
     let bytes = client
@@ -50,7 +46,7 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     let cid = root.cid.clone();
     let mut config = Config::default();
     config.mount_options = vec![
-        MountOption::FSName(crate::base::cid::parse(&cid)?.to_string()),
+        MountOption::FSName(ipfs_kit_base::cid::parse(&cid)?.to_string()),
         MountOption::Subtype("ipfs-kit".into()),
         MountOption::RO,
         MountOption::NoSuid,
@@ -66,7 +62,7 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     let device = Device::default();
     let mounted = Mounted::new(
         Remote { client, timeout },
-        Inodes::new(address, root, executables),
+        Inodes::new(address, root, modes),
         bytes,
         device.clone(),
     );
@@ -98,16 +94,16 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     result.map_err(|error| failure(&dir, error))
 }
 
-/// Resolves a version to its CID and its executable files; validates any other reference as a
+/// Resolves a version to its CID and its modes; validates any other reference as a
 /// content path.
 async fn content_path(
     client: &Client,
     reference: &str,
     context: &Context,
-) -> Result<(String, Executables), Failure> {
+) -> Result<(String, Modes), Failure> {
     let Some((kind, name)) = split_reference(reference) else {
         return match ContentPath::parse(reference) {
-            Ok(_) => Ok((reference.into(), Executables::default())),
+            Ok(_) => Ok((reference.into(), Modes::default())),
             Err(error) => Err(Failure::new(format!(
                 "{error}; for a dataset or a model, use `dataset:NAME` or `model:NAME`"
             ))),
@@ -116,8 +112,8 @@ async fn content_path(
 
     let location = client.locate_version(kind, name).await?;
     warn(context, &location.version.warnings);
-    let executables = client.executables(&Base::of(&location)).await?;
-    Ok((location.address(), executables))
+    let modes = client.modes(&Base::of(&location)).await?;
+    Ok((location.address(), modes))
 }
 
 /// Creates the folder, or checks that a mount hides nothing in it.

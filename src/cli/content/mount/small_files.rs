@@ -11,14 +11,11 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use ipfs_kit_base::Tasks;
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_server::http::rest::entries::{EntryReply, EntryType};
+
 use super::{filesystem::MAX_RECENT_FOLDERS, inodes::Inode, listing::Listing};
-use crate::{
-    base::Tasks,
-    http::{
-        Client, ClientError,
-        rest::entries::{EntryReply, EntryType},
-    },
-};
 
 const SMALL_BYTES: u64 = 128 << 10;
 /// The files of the first request. Each further one has four times as many, up to the maximum.
@@ -55,7 +52,7 @@ struct State {
     bytes: u64,
 }
 
-pub struct SmallFiles {
+pub(super) struct SmallFiles {
     client: Client,
     /// The CID whose providers have the files.
     root: String,
@@ -68,7 +65,7 @@ fn is_small(node: &EntryReply) -> bool {
 }
 
 impl SmallFiles {
-    pub fn new(client: Client, root: String, tasks: Tasks) -> SmallFiles {
+    pub(super) fn new(client: Client, root: String, tasks: Tasks) -> SmallFiles {
         let state = State {
             scans: Vec::new(),
             batch: FIRST_BATCH,
@@ -85,7 +82,7 @@ impl SmallFiles {
     }
 
     /// Notes the listing of a folder, whose files may be read next.
-    pub fn listed(&self, folder: u64, listing: &Arc<Listing>) {
+    pub(super) fn listed(&self, folder: u64, listing: &Arc<Listing>) {
         let scans = &mut self.state.lock().scans;
         scans.retain(|scan| scan.folder != folder);
         if scans.len() == MAX_RECENT_FOLDERS {
@@ -100,7 +97,7 @@ impl SmallFiles {
     }
 
     /// All bytes of a file, if it is small and was read ahead.
-    pub async fn read(&self, file: &Inode) -> Option<Bytes> {
+    pub(super) async fn read(&self, file: &Inode) -> Option<Bytes> {
         if !is_small(&file.node) {
             return None;
         }

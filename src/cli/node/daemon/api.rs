@@ -4,15 +4,17 @@ use std::{path::Path, sync::Arc};
 
 use tokio::net::{TcpListener, UnixListener};
 
-use super::DaemonArgs;
-use crate::{
-    base::Multiaddr,
-    cli::{Context, Failure},
-    config::repo,
+use ipfs_kit_base::Multiaddr;
+use ipfs_kit_config::repo;
+use ipfs_kit_node::{Node, ports::PortChoice};
+use ipfs_kit_server::{
     gateway::TokenCheck,
     http::{self, serving::Serving},
-    node::{Node, ports::PortChoice},
 };
+use ipfs_kit_web::LocalCallers;
+
+use super::DaemonArgs;
+use crate::cli::{Context, Failure};
 
 /// The API's bound listeners. Their connections wait until [`Api::serve`].
 pub(super) struct Api {
@@ -68,6 +70,11 @@ impl Api {
             let access = access.clone();
             Box::pin(async move { access.check_reader(&headers).await })
         })
+    }
+
+    /// The callers that need no token, at the gateway too.
+    pub(super) fn local_callers(&self) -> LocalCallers {
+        self.api.access().local_callers()
     }
 
     /// Starts to answer requests; returns the address.

@@ -5,14 +5,13 @@ use std::{fs, path::Path};
 use clap::{Args, builder::PossibleValuesParser};
 use tracing::level_filters::LevelFilter;
 
+use ipfs_kit_config::{Config, DEFAULT_API, Settings, address, variables};
+use ipfs_kit_net::Profile;
+use ipfs_kit_server::http::log::level_named;
+use ipfs_kit_store::repo::{LAYOUT, VERSION_FILE};
+
 use super::ready::ReadyOutput;
-use crate::{
-    cli::{Context, Failure, json_help},
-    config::{Config, DEFAULT_API, Settings, address},
-    http::log::level_named,
-    net::Profile,
-    store::repo::{LAYOUT, VERSION_FILE},
-};
+use crate::cli::{Context, Failure, json_help};
 
 /// Runs this node until Ctrl-C or SIGTERM; creates the repo if it is missing.
 #[derive(Args, Debug)]
@@ -35,7 +34,7 @@ Examples:
   ipfs-kit --repo /data/ipfs daemon --api 127.0.0.1:0 --swarm /ip4/0.0.0.0/tcp/0
   ipfs-kit daemon --port 0 --workers 4 --max-body-mb 50
   ipfs-kit daemon --join 192.168.1.7:4001 --token ipk1_... --role worker"))]
-pub struct DaemonArgs {
+pub(crate) struct DaemonArgs {
     #[arg(long, value_name = "ADDR")]
     #[arg(help = format!(
         "Listen address of the API, HOST:PORT or a multiaddress; port 0 picks a free port \
@@ -92,8 +91,9 @@ pub struct DaemonArgs {
     pub token: Option<String>,
     /// Collect garbage when storage nears its limit; see the settings storage.max and
     /// storage.gc_watermark
-    #[arg(long)]
-    pub enable_gc: bool,
+    #[arg(long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    enable_gc: Option<bool>,
     /// Migrate a repo with an older layout; with =false, refuse to start on one [default: true]
     #[arg(long, value_name = "BOOL", hide_short_help = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -126,10 +126,18 @@ impl DaemonArgs {
         }
     }
 
-    /// The settings, with the overrides from flags applied.
+    /// The settings, with the overrides from flags applied. Fails on a near miss of a name.
     pub(super) fn settings(&self, context: &Context) -> Result<Settings, Failure> {
         let mut settings = context.settings()?.clone();
+        settings.check()?;
+        variables::check()?;
+
         let flags = [
+            (
+                "storage.gc",
+                "--enable-gc",
+                self.enable_gc.map(|on| on.to_string()),
+            ),
             ("api.workers", "--workers", self.workers.clone()),
             ("gateway.address", "--gateway", self.gateway.clone()),
             ("network.profile", "--profile", self.profile.clone()),
@@ -188,7 +196,6 @@ impl DaemonArgs {
         config.dht_namespace = self.dht_namespace.clone().or(config.dht_namespace);
         config.kad_protocol()?;
 
-        config.storage.collect |= self.enable_gc;
         if !self.join.is_empty() {
             config.join_addresses = self
                 .join

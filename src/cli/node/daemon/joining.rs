@@ -7,20 +7,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::DaemonArgs;
-use crate::{
-    base::{
-        Multiaddr, Role,
-        backoff::Backoff,
-        retry::{Retry, is_transient},
-        time,
-    },
-    cli::Failure,
-    cluster::{Cluster, Token},
-    config::{Config, Join},
-    http::access,
-    node::Node,
+use ipfs_kit_base::{
+    Multiaddr, Role,
+    backoff::Backoff,
+    retry::{Retry, is_transient},
+    time,
 };
+use ipfs_kit_cluster::Token;
+use ipfs_kit_config::{Config, Join};
+use ipfs_kit_member::Cluster;
+use ipfs_kit_node::Node;
+use ipfs_kit_server::http::access;
+
+use super::DaemonArgs;
+use crate::cli::Failure;
 
 /// Starts short, because members often start moments before their master, and ends long, because
 /// many members may wait for it for hours.

@@ -1,10 +1,9 @@
 //! Records in the repo where this daemon's settings come from.
 
+use ipfs_kit_config::{Config, keys, launch::Launch};
+
 use super::DaemonArgs;
-use crate::{
-    cli::{Context, Failure},
-    config::{Config, keys, launch::Launch},
-};
+use crate::cli::{Context, Failure};
 
 /// Writes `launch.json`; the repo must be locked. A failed write is only a warning, because a
 /// daemon must be able to start on a full disk.
@@ -20,7 +19,6 @@ pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> R
             "--dht-namespace",
             args.dht_namespace.is_some(),
         ),
-        ("storage.gc", "--enable-gc", args.enable_gc),
         ("cluster.join", "--join", !args.join.is_empty()),
     ];
     let mut settings = context.settings()?.clone();

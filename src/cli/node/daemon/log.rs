@@ -12,12 +12,11 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
+use ipfs_kit_config::{Config, LogFormat, Rotation};
+use ipfs_kit_server::http::log::{Levels, LogControl, level_named};
+
 use super::{DaemonArgs, log_file::LogFile};
-use crate::{
-    cli::{Failure, output},
-    config::{Config, LogFormat, Rotation},
-    http::log::{Levels, LogControl, level_named},
-};
+use crate::cli::{Failure, output};
 
 /// Sends the log where the settings say. Its level is that of the flags, else of `RUST_LOG`, else
 /// of the settings.

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::config::Rotation;
+use ipfs_kit_config::Rotation;
 
 pub(super) struct LogFile {
     path: PathBuf,
@@ -18,7 +18,7 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub fn open(path: &Path, rotation: Rotation) -> io::Result<LogFile> {
+    pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<LogFile> {
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder)?;
         }

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use ipfs_kit_cluster::{FoundingOptions, state::facts::Facts};
+use ipfs_kit_config::{Config, Join, Settings};
+use ipfs_kit_member::{AutoRole, Credential, Enrolment};
+use ipfs_kit_node::Node;
+
 use super::{
     DaemonArgs,
     joining::{Joiner, token_reader},
 };
-use crate::{
-    cli::Failure,
-    cluster::{AutoRole, Credential, Enrolment, FoundingOptions, state::facts::Facts},
-    config::{Config, Join, Settings},
-    node::Node,
-};
+use crate::cli::Failure;
 
 /// How this daemon joins or founds its cluster at startup.
 pub(super) struct Membership {

@@ -11,7 +11,7 @@ mod node;
 mod open_files;
 mod plugins;
 mod ready;
-pub mod roles;
+pub(crate) mod roles;
 mod signals;
 mod supervision;
 
@@ -19,17 +19,16 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::OptionFuture;
 
-pub use args::DaemonArgs;
+use ipfs_kit_config::repo;
+use ipfs_kit_member::Cluster;
+use ipfs_kit_node::Node;
+use ipfs_kit_server::http::serving::Serving;
+
+pub(crate) use args::DaemonArgs;
 pub(in crate::cli) use signals::Stop;
 
 use super::throw_away::ThrowAway;
-use crate::{
-    cli::{Context, Failure},
-    cluster::Cluster,
-    config::repo,
-    http::serving::Serving,
-    node::Node,
-};
+use crate::cli::{Context, Failure};
 use api::Api;
 use membership::Membership;
 
@@ -38,7 +37,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(4_700);
 /// Time limit for stopping a node that failed to become ready.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     if args.status {
         return super::status::show(context).await;
     }
@@ -81,6 +80,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
         if let Err(failure) =
             unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await
         {
+            node.kill_programs();
             let _ = stop_node(node, GIVE_UP_TIMEOUT).await;
             return Err(failure);
         }
@@ -93,9 +93,13 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
 
         info!(requests = serving.in_flight(), "stopping");
         supervision::stopping(&serving);
+        let finishing = async {
+            serving.drain().await;
+            supervision::finish_tasks(&node).await;
+        };
         tokio::select! {
-            () = serving.drain() => {}
-            () = stop.wait() => {}
+            () = finishing => {}
+            () = stop.wait() => node.kill_programs(),
         }
         served.and(stop_node(node, STOP_TIMEOUT).await)
     };
@@ -130,9 +134,13 @@ async fn become_ready(
     let gateway = context
         .settings()?
         .gateway(node.config(), args.gateway.as_deref())?;
-    let gateway = crate::gateway::start(node, gateway, api.token_check(), |server, handler| {
-        serving.serve_gateway(server, handler, node.tasks())
-    })
+    let gateway = ipfs_kit_server::gateway::start(
+        node,
+        gateway,
+        api.token_check(),
+        api.local_callers(),
+        |server, handler| serving.serve_gateway(server, handler, node.tasks()),
+    )
     .await?;
 
     let cluster = &node.online()?.cluster;

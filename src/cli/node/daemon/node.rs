@@ -1,13 +1,12 @@
 //! Builds the daemon's node from its settings.
 
+use ipfs_kit_config::{Config, keys, value::Value};
+use ipfs_kit_net::Profile;
+use ipfs_kit_node::{MetadataSpace, Node};
+use ipfs_kit_worker::Programs;
+
 use super::DaemonArgs;
-use crate::{
-    cli::{Context, Failure},
-    config::{Config, keys, value::Value},
-    net::Profile,
-    node::{MetadataSpace, Node},
-    work::Programs,
-};
+use crate::cli::{Context, Failure};
 
 /// Starts the node, which does not join a cluster yet.
 pub(super) async fn start(
@@ -27,10 +26,6 @@ pub(super) async fn start(
     let programs = context.settings()?.task_programs(&config)?;
     let space = context.settings()?.metadata_space(&config);
     let handlers = Programs::new(context.settings()?, context.search(), config.repo.clone())?;
-    let mut own = context.settings()?.own();
-    if args.enable_gc {
-        own.insert("storage.gc");
-    }
 
     let mut builder = Node::builder()
         .tiers(context.settings()?.tiers(&config))
@@ -42,7 +37,7 @@ pub(super) async fn start(
         .settings_search(context.search())
         .retrieval(context.settings()?.retrieval())
         .join_later()
-        .cluster_settings(own)
+        .cluster_settings(context.settings()?.own())
         .task_labels(programs.labels);
     if let Some((name, authors)) = space {
         builder = builder.metadata_space(MetadataSpace { name, authors });
@@ -52,6 +47,9 @@ pub(super) async fn start(
         builder = builder.private(is_private);
     }
     let node = builder.task_programs(handlers).start().await?;
+    if let Some(former) = context.settings()?.brings_from() {
+        node.online()?.cluster.bring_content_from(former);
+    }
 
     if is_private == Some(true) && !node.is_private() {
         context.note(

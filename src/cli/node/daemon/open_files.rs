@@ -3,7 +3,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::{base::platform, config::Config};
+use ipfs_kit_base::platform;
+use ipfs_kit_config::Config;
 
 /// The soft limit to request. It suffices for the highest `swarm.connections`, which a cluster can
 /// set while the daemon runs. The hard limit may be a billion, which is too high: task programs
@@ -13,7 +14,7 @@ const TARGET_LIMIT: u64 = 128 * 1024;
 const RESERVED_FILES: u64 = 512;
 
 /// Raises the soft limit as far as the hard one allows; warns if that is too low for the settings.
-pub fn raise_limit(config: &Config) {
+pub(super) fn raise_limit(config: &Config) {
     let Rlimit {
         current: Some(soft),
         maximum,

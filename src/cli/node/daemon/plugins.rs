@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
-use crate::{
-    base::Multiaddr,
-    cli::{Context, Failure},
-    config::{PluginSpec, repo},
-    http::{Scope, access::Tokens},
-    node::Node,
+use ipfs_kit_base::Multiaddr;
+use ipfs_kit_config::{PluginSpec, repo};
+use ipfs_kit_node::{
+    Node,
     plugins::{Credential, Host, Plugins},
 };
+use ipfs_kit_server::http::{Scope, access::Tokens};
+
+use crate::cli::{Context, Failure};
 
 pub(super) fn start(node: &Node, api: &Multiaddr, context: &Context) -> Result<(), Failure> {
     let settings = context.settings()?;

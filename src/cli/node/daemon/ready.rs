@@ -3,11 +3,10 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::Multiaddr,
-    cli::{Context, node::ui::dashboard_url},
-    node::Node,
-};
+use ipfs_kit_base::Multiaddr;
+use ipfs_kit_node::Node;
+
+use crate::cli::{Context, node::ui::dashboard_url};
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ReadyOutput {

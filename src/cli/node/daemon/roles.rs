@@ -2,15 +2,14 @@
 
 use clap::Subcommand;
 
+use ipfs_kit_base::Role;
+use ipfs_kit_config::{RoleChoice, value::Value};
+
 use super::{DaemonArgs, ready::ReadyOutput};
-use crate::{
-    base::Role,
-    cli::{Context, Failure, json_help},
-    config::{RoleChoice, value::Value},
-};
+use crate::cli::{Context, Failure, json_help};
 
 #[derive(Subcommand, Debug)]
-pub enum RoleCommand {
+pub(crate) enum RoleCommand {
     /// Run this node as a master of a cluster
     #[command(after_help = json_help::<ReadyOutput>("Masters with the same cluster.secret_file, \
 cluster.join and cluster.expect found one cluster.
@@ -35,7 +34,7 @@ Examples:
     Leecher(Box<DaemonArgs>),
 }
 
-pub async fn run(command: RoleCommand, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(command: RoleCommand, context: &Context) -> Result<(), Failure> {
     let (role, args) = match command {
         RoleCommand::Master(args) => (Role::Master, args),
         RoleCommand::Worker(args) => (Role::Worker, args),

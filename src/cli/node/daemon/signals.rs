@@ -2,7 +2,9 @@
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{base::platform, cli::Failure};
+use ipfs_kit_base::platform;
+
+use crate::cli::Failure;
 
 /// The signals that stop a process: SIGINT, SIGTERM and SIGHUP.
 pub(in crate::cli) struct Stop {

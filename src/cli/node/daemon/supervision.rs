@@ -1,16 +1,21 @@
 //! Reports the daemon's state to a service manager: systemd's notifications, and the listener for
 //! probes.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 
-use crate::{
-    cli::Failure,
-    http::{monitor, serving::Serving},
-    node::Node,
-};
+use ipfs_kit_base::alongside;
+use ipfs_kit_node::Node;
+use ipfs_kit_server::http::{monitor, serving::Serving};
+
+use crate::cli::Failure;
+
+/// How often a daemon that waits for programs asks systemd for more time.
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
+/// The time that it asks for, in microseconds.
+const EXTENSION_US: u32 = 30_000_000;
 
 /// Listens on `monitor.address`, if that is set.
 pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Failure> {
@@ -52,6 +57,30 @@ pub(super) fn stopping(serving: &Serving) {
         NotifyState::Stopping,
         NotifyState::Status("Finishing requests"),
     ]);
+}
+
+/// Awaits [`Node::finish_tasks`]. A handler's grace may exceed the service's `TimeoutStopSec`.
+pub(super) async fn finish_tasks(node: &Node) {
+    let programs = node.running_programs();
+    if programs > 0 {
+        info!(
+            programs,
+            "waiting for running tasks; a second signal kills them"
+        );
+    }
+
+    let extending = async {
+        loop {
+            tokio::time::sleep(EXTENSION_INTERVAL).await;
+            if node.running_programs() > 0 {
+                notify(&[
+                    NotifyState::Status("Finishing tasks"),
+                    NotifyState::ExtendTimeoutUsec(EXTENSION_US),
+                ]);
+            }
+        }
+    };
+    alongside(Box::pin(node.finish_tasks()), Some(extending)).await;
 }
 
 fn notify(state: &[NotifyState<'_>]) {

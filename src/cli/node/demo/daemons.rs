@@ -5,13 +5,12 @@ use std::{collections::VecDeque, path::PathBuf, process::Stdio, sync::Arc, time:
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use ipfs_kit_base::retry::{self, Retry};
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_config::settings::FILE_VARIABLE;
+use ipfs_kit_jobs::shell_word;
+
 use super::{progress::Progress, reporter::Reporter};
-use crate::{
-    base::retry::{self, Retry},
-    config::settings::FILE_VARIABLE,
-    http::Client,
-    jobs::shell_word,
-};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
@@ -34,14 +33,14 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_LINES: usize = 12;
 
 /// The flags with which a daemon joins the cluster.
-pub struct JoinFlags<'a> {
+pub(super) struct JoinFlags<'a> {
     pub address: &'a str,
     pub token: &'a str,
     pub role: &'a str,
 }
 
 /// One daemon.
-pub struct Member {
+pub(super) struct Member {
     /// The daemon's name in the demo.
     pub name: &'static str,
     /// The daemon's peer ID.
@@ -59,14 +58,14 @@ pub struct Member {
 
 impl Member {
     /// The URL of the daemon's gateway.
-    pub fn gateway(&self) -> Result<String, String> {
+    pub(super) fn gateway(&self) -> Result<String, String> {
         std::fs::read_to_string(self.repo.join("gateway"))
             .map_err(|e| format!("{} has no gateway: {e}", self.name))
     }
 }
 
 /// Every daemon of the demo.
-pub struct Daemons {
+pub(super) struct Daemons {
     /// The folder of the repos, which is removed at the end.
     pub folder: PathBuf,
     /// Prints the progress.
@@ -81,7 +80,7 @@ pub struct Daemons {
 
 impl Daemons {
     /// An empty cluster, whose repos will be in `folder`.
-    pub fn new(folder: PathBuf, reporter: Reporter, timeout: Option<Duration>) -> Daemons {
+    pub(super) fn new(folder: PathBuf, reporter: Reporter, timeout: Option<Duration>) -> Daemons {
         let namespace = folder
             .file_name()
             .map(|n| n.to_string_lossy().into_owned())
@@ -98,7 +97,7 @@ impl Daemons {
     }
 
     /// Starts a daemon and waits until it is ready.
-    pub async fn start(
+    pub(super) async fn start(
         &mut self,
         name: &'static str,
         join: Option<JoinFlags<'_>>,
@@ -107,7 +106,7 @@ impl Daemons {
     }
 
     /// Starts a killed daemon on its repo again.
-    pub async fn restart(&mut self, killed: Member) -> Result<(), String> {
+    pub(super) async fn restart(&mut self, killed: Member) -> Result<(), String> {
         let former = killed.address.split("/p2p/").next().unwrap_or(ANY_PORT);
         if self.start_at(killed.name, former, None).await.is_err() {
             // Another program may have taken the port meanwhile.
@@ -231,7 +230,7 @@ impl Daemons {
     }
 
     /// The daemon with that name.
-    pub fn named(&self, name: &str) -> Result<&Member, String> {
+    pub(super) fn named(&self, name: &str) -> Result<&Member, String> {
         self.members
             .iter()
             .find(|member| member.name == name)
@@ -239,7 +238,7 @@ impl Daemons {
     }
 
     /// The demo's name for a peer.
-    pub fn name_of(&self, peer: &str) -> String {
+    pub(super) fn name_of(&self, peer: &str) -> String {
         match self.members.iter().find(|member| member.peer == peer) {
             Some(member) => member.name.to_owned(),
             None => peer.to_owned(),
@@ -247,7 +246,7 @@ impl Daemons {
     }
 
     /// Runs a command of this binary against a daemon and returns its JSON.
-    pub async fn call(&self, name: &str, args: &[&str]) -> Result<Value, String> {
+    pub(super) async fn call(&self, name: &str, args: &[&str]) -> Result<Value, String> {
         self.reporter
             .progress
             .wait_for(format!("`{}` on {name}", args.join(" ")));
@@ -256,7 +255,11 @@ impl Daemons {
 
     /// Like [`Daemons::call`], but retries a command that is safe to repeat: on a loaded machine,
     /// calls between members time out.
-    pub async fn call_with_retries(&self, name: &str, args: &[&str]) -> Result<Value, String> {
+    pub(super) async fn call_with_retries(
+        &self,
+        name: &str,
+        args: &[&str],
+    ) -> Result<Value, String> {
         let mut retry = Retry::new(retry::SERVICE);
         for _ in 0..MAX_RETRIES {
             match self.call(name, args).await {
@@ -269,7 +272,7 @@ impl Daemons {
     }
 
     /// Repeats a command until its answer is `wanted`, which `what` describes.
-    pub async fn poll(
+    pub(super) async fn poll(
         &self,
         name: &str,
         args: &[&str],
@@ -293,7 +296,7 @@ impl Daemons {
     }
 
     /// Runs a command against a daemon and returns its raw output.
-    pub async fn call_bytes(&self, name: &str, args: &[&str]) -> Result<Vec<u8>, String> {
+    pub(super) async fn call_bytes(&self, name: &str, args: &[&str]) -> Result<Vec<u8>, String> {
         self.reporter
             .progress
             .wait_for(format!("`{}` on {name}", args.join(" ")));
@@ -302,7 +305,7 @@ impl Daemons {
 
     /// Subscribes to a daemon's events. A daemon keeps events for its dashboard only while it has a
     /// subscriber.
-    pub async fn follow_events(&mut self, name: &str) -> Result<(), String> {
+    pub(super) async fn follow_events(&mut self, name: &str) -> Result<(), String> {
         self.reporter
             .progress
             .wait_for(format!("the events of {name}"));
@@ -316,7 +319,7 @@ impl Daemons {
             .map_err(|e| e.to_string())?
             .with_timeout(None);
         let mut events = client
-            .get_bytes("/api/v1/events")
+            .call(routes::EVENTS, &[])
             .await
             .map_err(|e| e.to_string())?;
         member
@@ -326,7 +329,7 @@ impl Daemons {
     }
 
     /// Kills a daemon outright, as a power cut would.
-    pub async fn kill(&mut self, name: &str) -> Result<Member, String> {
+    pub(super) async fn kill(&mut self, name: &str) -> Result<Member, String> {
         let index = self
             .members
             .iter()
@@ -343,7 +346,7 @@ impl Daemons {
     }
 
     /// Prints the last lines of each daemon's log, to show why a step failed.
-    pub fn print_logs(&self) {
+    pub(super) fn print_logs(&self) {
         for member in &self.members {
             let log = member.log.lock();
             if !log.is_empty() {
@@ -356,7 +359,7 @@ impl Daemons {
     }
 
     /// Stops all daemons at the same time; those that do not stop in time are killed.
-    pub async fn stop_all(&mut self) {
+    pub(super) async fn stop_all(&mut self) {
         for member in &self.members {
             if let Some(pid) = member
                 .child
@@ -380,7 +383,7 @@ impl Daemons {
     }
 
     /// A command against a daemon, to be pasted into a shell.
-    pub fn shell_command(&self, name: &str, rest: &str) -> String {
+    pub(super) fn shell_command(&self, name: &str, rest: &str) -> String {
         let api = self
             .named(name)
             .map(|member| member.api.clone())
@@ -398,7 +401,10 @@ async fn watch_blocks(client: Client, progress: Progress) {
     loop {
         tokio::time::sleep(BLOCK_COUNT_INTERVAL).await;
 
-        let status: Value = client.get_json("/status", &[]).await.unwrap_or_default();
+        let status: Value = client
+            .call(routes::STATUS.read_as(), &[])
+            .await
+            .unwrap_or_default();
         if let Some(blocks) = status["blocks"].as_u64().filter(|blocks| *blocks > highest) {
             highest = blocks;
             progress.advance();
@@ -450,7 +456,7 @@ async fn run(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Vec<u8>, Stri
 }
 
 /// The text under `key`, or an error that names it.
-pub fn text(value: &Value, key: &str) -> Result<String, String> {
+pub(super) fn text(value: &Value, key: &str) -> Result<String, String> {
     value[key]
         .as_str()
         .map(str::to_owned)
@@ -458,7 +464,7 @@ pub fn text(value: &Value, key: &str) -> Result<String, String> {
 }
 
 /// The items of the list under `key`.
-pub fn items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+pub(super) fn items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     value[key].as_array().into_iter().flatten()
 }
 

@@ -1,16 +1,19 @@
 //! The files that the demo works on. It only reads them.
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
 };
 
 use clap::CommandFactory;
 
-use crate::{cli::args::Cli, registry::check_name};
+use ipfs_kit_datasets::check_name;
+use ipfs_kit_ipfs::content::{ContentError, WalkEvent, WalkOptions, Walker};
+
+use crate::cli::args::Cli;
 
 /// A file, or a folder with at least one file.
-pub struct Input {
+pub(super) struct Input {
     pub path: PathBuf,
     /// The name for the input's pin, dataset and folder in the files tree.
     pub name: String,
@@ -20,12 +23,11 @@ pub struct Input {
 
 impl Input {
     /// The files at `path`; `None` if it has none.
-    pub fn read(path: &Path) -> Result<Option<Input>, String> {
+    pub(super) fn read(path: &Path) -> Result<Option<Input>, String> {
         let cannot_read = |error| format!("failed to read {}: {error}", path.display());
         let path = path.canonicalize().map_err(cannot_read)?;
 
-        let mut files = Vec::new();
-        find_files(&path, &mut files).map_err(cannot_read)?;
+        let mut files = find_files(&path).map_err(|error| error.to_string())?;
         files.sort();
 
         let stem = path.file_stem().unwrap_or_default().to_string_lossy();
@@ -34,7 +36,7 @@ impl Input {
     }
 
     /// Writes the help of each command into `folder`: real text that every installation has.
-    pub fn manual(folder: &Path) -> Result<Input, String> {
+    pub(super) fn manual(folder: &Path) -> Result<Input, String> {
         let cannot_write = |error| format!("failed to write {}: {error}", folder.display());
         fs::create_dir_all(folder).map_err(cannot_write)?;
 
@@ -51,7 +53,7 @@ impl Input {
     }
 
     /// The path of the first file in the folder, or the name of a single file.
-    pub fn first_file(&self) -> Result<&str, String> {
+    pub(super) fn first_file(&self) -> Result<&str, String> {
         let folder = self
             .path
             .parent()
@@ -65,17 +67,18 @@ impl Input {
     }
 }
 
-fn find_files(path: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
-    let metadata = fs::symlink_metadata(path)?;
-    if metadata.is_file() {
-        found.push(path.to_owned());
-    } else if metadata.is_dir() {
-        for entry in fs::read_dir(path)? {
-            let entry = entry?;
-            if !entry.file_name().as_encoded_bytes().starts_with(b".") {
-                find_files(&entry.path(), found)?;
-            }
+fn find_files(path: &Path) -> Result<Vec<PathBuf>, ContentError> {
+    let options = WalkOptions {
+        recursive: true,
+        ..WalkOptions::default()
+    };
+    let mut walker = Walker::new(path, b"input", options);
+
+    let mut files = Vec::new();
+    while let Some(event) = walker.step()? {
+        if let WalkEvent::File(_, _, path, _) = event {
+            files.push(path);
         }
     }
-    Ok(())
+    Ok(files)
 }

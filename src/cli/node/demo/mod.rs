@@ -42,7 +42,7 @@ Examples:
   ipfs-kit demo                 start the cluster, show every step, keep it running until Ctrl-C
   ipfs-kit demo ~/notes         work on another folder, which is only read
   ipfs-kit demo --exit          exit after the last step, with code 0 if all succeeded"))]
-pub struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// The folder or file to work on [default: docs, or the help of all commands if there is no
     /// such folder]
     pub path: Option<PathBuf>,
@@ -52,7 +52,7 @@ pub struct DemoArgs {
 }
 
 /// Runs the demo; the exit code is 0 only when every step went well.
-pub fn run(args: DemoArgs, common: &Common) -> ExitCode {
+pub(crate) fn run(args: DemoArgs, common: &Common) -> ExitCode {
     // A single thread, because a daemon exits with the thread that started it, and the main thread
     // lasts as long as the process.
     let runtime = match tokio::runtime::Builder::new_current_thread()
@@ -201,7 +201,7 @@ impl DemoFiles {
 
         let name = format!(
             "ipfs-kit-demo-{}",
-            data_encoding::HEXLOWER.encode(&crate::base::random::bytes::<4>())
+            data_encoding::HEXLOWER.encode(&ipfs_kit_base::random::bytes::<4>())
         );
         let folder = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&folder)

@@ -14,7 +14,7 @@ const MAX_TEXT_BYTES: usize = 256 * 1024;
 const HELD_OUT: usize = 10;
 
 /// A trained model with the result of its test.
-pub struct Model {
+pub(super) struct Model {
     /// For each byte, the one that follows it most often.
     pub next_byte: BTreeMap<u8, u8>,
     /// The number of held-out pairs.
@@ -24,7 +24,7 @@ pub struct Model {
 }
 
 /// The first bytes of `files`, one file after another.
-pub fn read_text(files: &[PathBuf]) -> io::Result<Vec<u8>> {
+pub(super) fn read_text(files: &[PathBuf]) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     for file in files {
         let missing = MAX_TEXT_BYTES - text.len();
@@ -39,7 +39,7 @@ pub fn read_text(files: &[PathBuf]) -> io::Result<Vec<u8>> {
 }
 
 /// Trains and tests a model; `None` if `text` is too short to hold a pair out.
-pub fn train(text: &[u8]) -> Option<Model> {
+pub(super) fn train(text: &[u8]) -> Option<Model> {
     let mut counts = vec![[0_u32; 256]; 256];
     let mut held_out = Vec::new();
     for (index, pair) in text.windows(2).enumerate() {

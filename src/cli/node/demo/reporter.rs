@@ -7,16 +7,15 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::time;
+
 use super::progress::Progress;
-use crate::{
-    base::time,
-    cli::{Context, args::Format, output},
-};
+use crate::cli::{Context, args::Format, output};
 
 /// Prints the demo's steps and collects them for the output. Cheap to clone; clones share the
 /// steps.
 #[derive(Clone)]
-pub struct Reporter {
+pub(super) struct Reporter {
     /// Advances with each line of a step.
     pub progress: Progress,
     format: Format,
@@ -25,7 +24,7 @@ pub struct Reporter {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct DemoOutput {
+pub(super) struct DemoOutput {
     /// Whether every step succeeded; progress goes to standard error
     ok: bool,
     /// Why a step failed
@@ -47,7 +46,7 @@ struct DemoStep {
 
 impl Reporter {
     /// A reporter without steps.
-    pub fn new(format: Format) -> Reporter {
+    pub(super) fn new(format: Format) -> Reporter {
         Reporter {
             progress: Progress::default(),
             format,
@@ -58,7 +57,7 @@ impl Reporter {
 
     /// Prints a line of progress. A closed pipe is ignored, so that the daemons are removed in any
     /// case.
-    pub fn line(&self, text: &str) {
+    pub(super) fn line(&self, text: &str) {
         match self.format {
             Format::Text => {
                 drop(output::write(format!("{text}\n").as_bytes()).and_then(|()| output::flush()))
@@ -68,7 +67,7 @@ impl Reporter {
     }
 
     /// Starts a step, and gives it the next number.
-    pub fn step(&self, title: impl AsRef<str>) -> Step {
+    pub(super) fn step(&self, title: impl AsRef<str>) -> Step {
         let mut steps = self.steps.lock();
         let title = format!("{}. {}", steps.len() + 1, title.as_ref());
         self.line(&format!("\n{title}"));
@@ -86,7 +85,7 @@ impl Reporter {
     }
 
     /// Prints whether every step succeeded.
-    pub fn verdict<T>(&self, outcome: &Result<T, String>, context: &Context) {
+    pub(super) fn verdict<T>(&self, outcome: &Result<T, String>, context: &Context) {
         match outcome {
             Ok(_) => self.line("\nVerdict: every step went well."),
             Err(error) => output::write_stderr(&format!("\nVerdict: FAILED: {error}\n")),
@@ -106,7 +105,7 @@ impl Reporter {
 }
 
 /// A step of the demo.
-pub struct Step {
+pub(super) struct Step {
     reporter: Reporter,
     index: usize,
     started: Instant,
@@ -114,12 +113,12 @@ pub struct Step {
 
 impl Step {
     /// Prints something that happened in the step.
-    pub fn say(&self, line: impl AsRef<str>) {
+    pub(super) fn say(&self, line: impl AsRef<str>) {
         self.record(line.as_ref(), line.as_ref(), None);
     }
 
     /// Ends the step with its result.
-    pub fn done(&self, line: impl AsRef<str>) {
+    pub(super) fn done(&self, line: impl AsRef<str>) {
         let line = line.as_ref();
         self.record(
             line,
@@ -141,7 +140,7 @@ impl Step {
 }
 
 /// The time since `since`, with a unit.
-pub fn took(since: Instant) -> String {
+pub(super) fn took(since: Instant) -> String {
     let ms = since.elapsed().as_millis();
     if ms < 1000 {
         format!("{ms} ms")

@@ -41,7 +41,7 @@ Pictures that `ipfs-kit demo` has drawn: four shapes in five colours and three s
 ";
 
 /// Writes the dataset into `folder`, and returns the number of pictures.
-pub fn write(folder: &Path) -> io::Result<usize> {
+pub(super) fn write(folder: &Path) -> io::Result<usize> {
     fs::create_dir_all(folder.join("pictures"))?;
     let mut table = String::from("file,shape,colour,radius,pixels\n");
 

@@ -6,27 +6,26 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
+use ipfs_kit_base::time;
+use ipfs_kit_cluster::{PinState, TaskState, model::MemberState};
+
 use super::{
     daemons::{Daemons, JoinFlags, Member, items, text},
     input::Input,
     reporter::took,
     workload::Workload,
 };
-use crate::{
-    base::time,
-    cli::node::ui::dashboard_url,
-    cluster::{TaskState, model::MemberState, replication::PinState},
-};
+use crate::cli::node::ui::dashboard_url;
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
 const WORKERS: [&str; 2] = ["worker-1", "worker-2"];
-pub const LEECHER: &str = "leecher-1";
+pub(super) const LEECHER: &str = "leecher-1";
 
 const STATUS: &[&str] = &["cluster", "status"];
 
 /// Runs every step, and returns what to try with the running cluster. The error says why a step
 /// failed.
-pub async fn run(daemons: &mut Daemons, input: &Input) -> Result<String, String> {
+pub(super) async fn run(daemons: &mut Daemons, input: &Input) -> Result<String, String> {
     let first = found_cluster(daemons).await?;
     join_members(daemons, &first).await?;
 

@@ -6,20 +6,22 @@ use std::fs;
 use serde::Deserialize;
 use serde_json::Value;
 
+use ipfs_kit_cluster::ReplicaState;
+use ipfs_kit_jobs::JobState;
+
 use super::{
     daemons::{Daemons, items, text},
     input::Input,
     model, shapes,
     steps::LEECHER,
 };
-use crate::{cluster::replication::ReplicaState, jobs::JobState};
 
 const MODEL: &str = "next-byte";
 const SHAPES: &str = "shapes";
 const ADDED_LINE: &str = "\nThe demo has added this line.\n";
 
 /// The steps that run on the master whose dashboard the demo names.
-pub struct Workload<'a> {
+pub(super) struct Workload<'a> {
     pub daemons: &'a Daemons,
     pub master: &'a str,
     pub input: &'a Input,
@@ -27,7 +29,7 @@ pub struct Workload<'a> {
 
 impl Workload<'_> {
     /// Runs the steps on the input, which was added as `cid`.
-    pub async fn run(&self, cid: &str) -> Result<(), String> {
+    pub(super) async fn run(&self, cid: &str) -> Result<(), String> {
         self.pin(cid).await?;
         self.tag(cid).await?;
         self.change_setting().await?;

@@ -6,17 +6,16 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::{PeerId, id_text};
+use ipfs_kit_client::ClientError;
+use ipfs_kit_ipfs::content::repo_transfer::ExportWriter;
+use ipfs_kit_node::state_transfer::{Omission, StateCounts};
+
 use super::totals::totals;
-use crate::{
-    base::{PeerId, id_text},
-    cli::{
-        Context, Failure, Need, json_help,
-        output::progress::{Progress, ProgressArg},
-        reach,
-    },
-    content::repo_transfer::ExportWriter,
-    http::ClientError,
-    node::state_transfer::{Omission, StateCounts},
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::progress::{Progress, ProgressArg},
+    reach,
 };
 
 /// Writes the whole repo into a new folder: blocks, pins, files tree, metadata, datasets, models,
@@ -34,7 +33,7 @@ The exit code is 1 when damaged or lost data was left out.
 Examples:
   ipfs-kit repo export backup
   ipfs-kit repo export --with-keys whole"))]
-pub struct ExportArgs {
+pub(super) struct ExportArgs {
     /// The new folder; it must not exist
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
@@ -70,7 +69,7 @@ struct ExportOutput {
     not_exported: Vec<Omission>,
 }
 
-pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let repo = context.repo()?;
     if args.with_keys && !node.client().serves(&repo).await {
@@ -124,6 +123,13 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
              affected pins",
             output.damaged,
             output.left_out.join(", ")
+        ));
+    }
+    if let Some(root) = output.files_root.filter(|_| summary.unfetched > 0) {
+        losses.push(format!(
+            "the files tree links to {} blocks that this node has not fetched; fetch them with \
+             `ipfs-kit pin add {root}`, and export again",
+            summary.unfetched
         ));
     }
     if losses.is_empty() {

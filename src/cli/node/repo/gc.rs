@@ -4,12 +4,10 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{
-        Context, Failure, Item, Listing, Need, json_help, node::tier::warn_of_versioned_tiers,
-        reach,
-    },
-    http::model::repo::GcLine,
+use ipfs_kit_server::http::model::repo::GcLine;
+
+use crate::cli::{
+    Context, Failure, Item, Listing, Need, json_help, node::tier::warn_of_versioned_tiers, reach,
 };
 
 /// Collects garbage: removes all unreferenced blocks and frees their disk space. Blocks of pins,
@@ -23,7 +21,7 @@ CIDs.
 Examples:
   ipfs-kit repo gc
   ipfs-kit repo gc --silent && ipfs-kit repo stat"))]
-pub struct GcArgs {
+pub(super) struct GcArgs {
     /// Print errors to standard error as they occur
     #[arg(long)]
     pub stream_errors: bool,
@@ -42,7 +40,7 @@ impl Item for RemovedBlock {
     const LIST: &'static str = "removed";
 }
 
-pub async fn run(args: GcArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: GcArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     // No timeout by default: the node sends nothing until it has walked all pins.
     let client = node.client().clone().with_timeout(context.timeout_or(None));

@@ -6,25 +6,21 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::Keypair;
+use ipfs_kit_client::ClientError;
+use ipfs_kit_ipfs::content::repo_transfer::{ExportFolder, KuboKeys, Skipped};
+use ipfs_kit_node::state_transfer::{ImportLine, ImportedState, StateCounts};
+use ipfs_kit_server::http::model::moving::{ImportFrom, ImportRequest};
+use ipfs_kit_store::{Keys, Repo};
+
 use super::{REMOTE_KEYS_ERROR, totals::totals};
-use crate::{
-    base::Keypair,
-    cli::{
-        Context, Failure, Need, json_help,
-        output::{
-            self,
-            progress::{Progress, ProgressArg},
-        },
-        reach,
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    output::{
+        self,
+        progress::{Progress, ProgressArg},
     },
-    config,
-    content::repo_transfer::{ExportFolder, KuboKeys, STATE_FILE, Skipped},
-    http::{
-        ClientError,
-        model::moving::{ImportFrom, ImportRequest},
-    },
-    node::state_transfer::{ImportLine, ImportedState, StateCounts},
-    store::{Keys, Repo},
+    reach,
 };
 
 /// Maximum number of skipped items in the output; standard error lists all of them.
@@ -45,7 +41,7 @@ Examples:
   ipfs-kit repo import --from-kubo ~/.ipfs --files-to /kubo
   ipfs-kit repo import --from-kubo 127.0.0.1:5001
   ipfs-kit --repo heir repo import --from-kubo ~/.ipfs --with-keys --with-identity"))]
-pub struct ImportArgs {
+pub(super) struct ImportArgs {
     /// A folder written by `repo export`
     #[arg(value_name = "DIR", required_unless_present = "from_kubo")]
     pub dir: Option<PathBuf>,
@@ -109,12 +105,12 @@ struct SkippedItem {
     reason: String,
 }
 
-pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let from = source(&args)?;
     let repo = context.repo()?;
     if args.with_keys {
         // This process writes the keys itself, even if a daemon is running.
-        crate::store::owner::check_owner(&repo)?;
+        ipfs_kit_store::owner::check_owner(&repo)?;
     }
     if args.with_identity {
         init_identity(&identity(&from)?, &repo)?;
@@ -137,7 +133,6 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let mut is_incomplete = !skipped.is_empty();
 
     let is_from_kubo = matches!(&from, ImportFrom::KuboFolder(_));
-    let has_state = matches!(&from, ImportFrom::Export(dir) if dir.join(STATE_FILE).exists());
     let request = ImportRequest {
         from,
         files_to: args.files_to,
@@ -171,18 +166,10 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     };
     node.close().await;
 
-    let is_state_ignored = has_state && state.is_none();
     let ImportedState {
         counts,
         mut warnings,
     } = state.unwrap_or_default();
-    if is_state_ignored {
-        warnings.push(
-            "the daemon is too old to import metadata, datasets, models, pin requests and names; \
-             upgrade it, and import again"
-                .into(),
-        );
-    }
     if is_from_kubo && (args.with_identity || !keys.is_empty()) {
         warnings.push(
             "Kubo's IPNS records are not imported; run `ipfs-kit name publish` for each name, or \
@@ -279,7 +266,7 @@ fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
 
     let address = kubo
         .to_str()
-        .filter(|address| config::address::api(address).is_ok());
+        .filter(|address| ipfs_kit_config::address::api(address).is_ok());
     match address {
         Some(address) => Ok(ImportFrom::KuboApi(address.to_owned())),
         None => Err(Failure::new(format!(

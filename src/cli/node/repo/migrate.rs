@@ -4,10 +4,9 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, json_help, missing_repo},
-    store::Repo,
-};
+use ipfs_kit_store::Repo;
+
+use crate::cli::{Context, Failure, json_help, missing_repo};
 
 /// Migrates the repo to the newest layout that this program supports. Stop its daemon first.
 #[derive(Args, Debug)]
@@ -16,7 +15,7 @@ command is run again.
 
 Examples:
   ipfs-kit repo migrate"))]
-pub struct MigrateArgs {
+pub(super) struct MigrateArgs {
     /// Version of the layout [default: the newest]
     #[arg(long, value_name = "VERSION")]
     pub to: Option<u32>,
@@ -32,10 +31,10 @@ struct MigrateOutput {
     steps: Vec<String>,
 }
 
-pub async fn run(args: MigrateArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: MigrateArgs, context: &Context) -> Result<(), Failure> {
     let folder = context.repo()?;
     missing_repo::refuse(&folder)?;
-    let migrating = crate::base::spawn_blocking(move || Repo::migrate(&folder, args.to));
+    let migrating = ipfs_kit_base::spawn_blocking(move || Repo::migrate(&folder, args.to));
     let report = migrating
         .await
         .map_err(|e| Failure::new(format!("the migration failed: {e}")))??;

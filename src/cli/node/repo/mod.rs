@@ -22,7 +22,7 @@ use crate::cli::{Context, Failure};
   ipfs-kit repo version
   ipfs-kit repo export backup
   ipfs-kit repo import --from-kubo ~/.ipfs --without-files")]
-pub struct RepoArgs {
+pub(crate) struct RepoArgs {
     #[command(subcommand)]
     command: RepoCommand,
 }
@@ -49,7 +49,7 @@ enum RepoCommand {
 const REMOTE_KEYS_ERROR: &str = "private keys cannot be transferred through the API; run this \
  command on the repo's machine, and pass its folder with `--repo`";
 
-pub async fn run(args: RepoArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: RepoArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         RepoCommand::Stat(args) => stat::run(args, context).await,
         RepoCommand::Gc(args) => gc::run(args, context).await,

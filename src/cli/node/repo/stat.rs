@@ -4,10 +4,9 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, output, reach},
-    http::model::repo::RepoStat,
-};
+use ipfs_kit_server::http::model::repo::RepoStat;
+
+use crate::cli::{Context, Failure, Need, json_help, output, reach};
 
 /// Shows the size of the repo and its limit.
 #[derive(Args, Debug)]
@@ -19,7 +18,7 @@ Examples:
   ipfs-kit repo stat
   ipfs-kit repo stat --human
   ipfs-kit repo stat --size-only --format json"))]
-pub struct StatArgs {
+pub(super) struct StatArgs {
     /// Show only RepoSize and StorageMax
     #[arg(short, long)]
     pub size_only: bool,
@@ -50,7 +49,7 @@ struct More {
     version: String,
 }
 
-pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let stat = node.client().repo_stat(args.size_only).await?;
     node.close().await;

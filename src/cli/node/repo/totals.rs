@@ -1,6 +1,9 @@
 //! The totals of an export or import, in words.
 
-use crate::{base::units::plural, cli::output, node::state_transfer::StateCounts};
+use ipfs_kit_base::units::plural;
+use ipfs_kit_node::state_transfer::StateCounts;
+
+use crate::cli::output;
 
 /// Formats the totals, such as "2 blocks (79 bytes), 1 pin and 3 names".
 pub(super) fn totals(blocks: u64, bytes: u64, pins: u64, state: &StateCounts) -> String {

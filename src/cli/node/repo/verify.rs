@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::{
-    cli::{Context, Failure, Item, Listing, Need, json_help, reach},
-    config::duration,
-    http::model::repo::{FaultReply, VerifyLine},
-};
+use ipfs_kit_config::duration;
+use ipfs_kit_server::http::model::repo::{FaultReply, VerifyLine};
+
+use crate::cli::{Context, Failure, Item, Listing, Need, json_help, reach};
 
 /// Checks the repo for damage: hashes every block, and checks the files of pins, keys, cluster and
 /// log. Files that can be rebuilt are repaired.
@@ -21,7 +20,7 @@ Examples:
   ipfs-kit repo verify
   ipfs-kit repo verify --drop
   ipfs-kit repo verify --heal --heal-timeout 10s"))]
-pub struct VerifyArgs {
+pub(super) struct VerifyArgs {
     /// Remove damaged blocks
     #[arg(long)]
     pub drop: bool,
@@ -41,7 +40,7 @@ impl Item for FaultReply {
     const LIST: &'static str = "damaged";
 }
 
-pub async fn run(args: VerifyArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: VerifyArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, if args.heal { Need::Daemon } else { Need::Repo }).await?;
     let mut lines = node
         .client()

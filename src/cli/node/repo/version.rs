@@ -11,7 +11,7 @@ use crate::cli::{Context, Failure, Need, json_help, reach};
 #[command(after_help = json_help::<VersionOutput>("Examples:
   ipfs-kit repo version
   ipfs-kit repo version --quiet"))]
-pub struct VersionArgs {}
+pub(super) struct VersionArgs {}
 
 #[derive(Serialize, JsonSchema)]
 struct VersionOutput {
@@ -19,7 +19,7 @@ struct VersionOutput {
     version: String,
 }
 
-pub async fn run(VersionArgs {}: VersionArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(VersionArgs {}: VersionArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let output = VersionOutput {
         version: node.client().repo_version().await?,

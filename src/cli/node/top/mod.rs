@@ -13,11 +13,10 @@ use ratatui::{
 };
 use tokio::sync::mpsc;
 
+use ipfs_kit_base::Tasks;
+
 use super::daemon::Stop;
-use crate::{
-    base::Tasks,
-    cli::{Context, Failure, Need, reach},
-};
+use crate::cli::{Context, Failure, Need, reach};
 use screen::Screen;
 
 const PAGE_ROWS: isize = 10;
@@ -32,9 +31,9 @@ scroll.
 Examples:
   ipfs-kit top"
 )]
-pub struct TopArgs {}
+pub(crate) struct TopArgs {}
 
-pub async fn run(context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() {
         return Err(Failure::new(
             "`top` needs a terminal; in scripts, use `ipfs-kit cluster status --format json`",

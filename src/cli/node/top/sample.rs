@@ -6,20 +6,22 @@ use std::time::Duration;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 
-use crate::{
-    base::Tasks,
-    http::{Client, ClientError},
+use ipfs_kit_base::Tasks;
+use ipfs_kit_client::{
+    Client, ClientError,
+    route::{Json, Query, Route},
+    routes,
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub enum Sample {
+pub(super) enum Sample {
     Node(Result<(Node, Traffic), ClientError>),
     Cluster(Result<Cluster, ClientError>),
 }
 
 #[derive(Default, Deserialize)]
-pub struct Node {
+pub(super) struct Node {
     pub role: Option<String>,
     pub uptime: f64,
     pub peers: u64,
@@ -28,7 +30,7 @@ pub struct Node {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Traffic {
+pub(super) struct Traffic {
     pub rate_in: f64,
     pub rate_out: f64,
     pub total_in: u64,
@@ -36,7 +38,7 @@ pub struct Traffic {
 }
 
 #[derive(Default, Deserialize)]
-pub struct Cluster {
+pub(super) struct Cluster {
     pub leader: Option<String>,
     pub warnings: Vec<String>,
     pub members: Vec<Member>,
@@ -48,7 +50,7 @@ pub struct Cluster {
 }
 
 #[derive(Deserialize)]
-pub struct Member {
+pub(super) struct Member {
     pub peer: String,
     pub name: Option<String>,
     pub role: String,
@@ -56,7 +58,7 @@ pub struct Member {
 }
 
 #[derive(Deserialize)]
-pub struct Resources {
+pub(super) struct Resources {
     pub peer: String,
     pub tasks: u64,
     pub load: f64,
@@ -66,7 +68,7 @@ pub struct Resources {
 }
 
 #[derive(Deserialize)]
-pub struct Task {
+pub(super) struct Task {
     pub id: String,
     pub state: String,
     pub kind: Option<String>,
@@ -74,7 +76,7 @@ pub struct Task {
     pub attempts: Option<u64>,
 }
 
-pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
+pub(super) fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
     let (sender, samples) = mpsc::channel(2);
 
     let node_client = client.clone();
@@ -102,19 +104,19 @@ pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
 }
 
 async fn node(client: &Client) -> Result<(Node, Traffic), ClientError> {
-    let node = client.get_json("/status", &[]).await?;
-    let traffic = client.call_kubo("/api/v0/stats/bw", &[]).await?;
-    Ok((node, traffic.json().await?))
+    let node = client.call(routes::STATUS.read_as(), &[]).await?;
+    let traffic = client.call(routes::STATS_BW.read_as(), &[]).await?;
+    Ok((node, traffic))
 }
 
 async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
-    let mut cluster: Cluster = client.get_json("/api/v1/cluster/status", &[]).await?;
+    let mut cluster: Cluster = client.call(routes::CLUSTER_STATUS.read_as(), &[]).await?;
     if cluster.leader.is_some() {
-        cluster.resources = list(client, "/api/v1/cluster/resources", &[]).await?;
+        cluster.resources = list(client, routes::CLUSTER_RESOURCES.read_as(), &[]).await?;
         for state in ["running", "pending"] {
             cluster
                 .tasks
-                .extend(list(client, "/api/v1/tasks", &[("state", state)]).await?);
+                .extend(list(client, routes::TASKS.read_as(), &[("state", state)]).await?);
         }
     }
     Ok(cluster)
@@ -122,13 +124,14 @@ async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
 
 async fn list<T: DeserializeOwned>(
     client: &Client,
-    path: &'static str,
+    route: Route<Query, Json<List<T>>>,
     query: &[(&'static str, &str)],
 ) -> Result<Vec<T>, ClientError> {
-    #[derive(Deserialize)]
-    struct List<T> {
-        #[serde(alias = "members", alias = "tasks")]
-        items: Vec<T>,
-    }
-    Ok(client.get_json::<List<T>>(path, query).await?.items)
+    Ok(client.call(route, query).await?.items)
+}
+
+#[derive(Deserialize)]
+struct List<T> {
+    #[serde(alias = "members", alias = "tasks")]
+    items: Vec<T>,
 }

@@ -13,12 +13,11 @@ use ratatui::{
     widgets::{Block, Paragraph, RenderDirection, Row, Sparkline, Table, Wrap},
 };
 
+use ipfs_kit_base::time::span;
+use ipfs_kit_cluster::{model::MemberState, view::ShownState};
+
 use super::sample::{Cluster, Member, Node, Sample, Traffic};
-use crate::{
-    base::time::span,
-    cli::output::{bytes, printable::printable},
-    cluster::{model::MemberState, view::ShownState},
-};
+use crate::cli::output::{bytes, printable::printable};
 
 /// Number of traffic samples to keep: more than the columns of a chart, which is half a terminal
 /// wide.
@@ -60,7 +59,7 @@ impl Health {
 }
 
 #[derive(Default)]
-pub struct Screen {
+pub(super) struct Screen {
     node: Node,
     node_error: Option<String>,
     cluster: Cluster,
@@ -73,7 +72,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    pub fn update(&mut self, sample: Sample) {
+    pub(super) fn update(&mut self, sample: Sample) {
         match sample {
             Sample::Node(Ok((node, traffic))) => {
                 self.node = node;
@@ -93,7 +92,7 @@ impl Screen {
         }
     }
 
-    pub fn change_table(&mut self) {
+    pub(super) fn change_table(&mut self) {
         self.focus = if self.focus == Pane::Members {
             Pane::Tasks
         } else {
@@ -101,12 +100,12 @@ impl Screen {
         };
     }
 
-    pub fn scroll(&mut self, rows: isize) {
+    pub(super) fn scroll(&mut self, rows: isize) {
         let offset = &mut self.offsets[self.focus as usize];
         *offset = offset.saturating_add_signed(rows);
     }
 
-    pub fn draw(&mut self, frame: &mut Frame) {
+    pub(super) fn draw(&mut self, frame: &mut Frame) {
         let Rect { width, height, .. } = frame.area();
         let lines = self.summary();
         let wrapped: usize = lines

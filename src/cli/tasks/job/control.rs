@@ -6,28 +6,26 @@ use clap::{Subcommand, builder::PossibleValuesParser};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::units::plural;
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_jobs::{JobList, JobLog, JobState, JobStatus};
+use ipfs_kit_worker::plain_text;
+
 use super::{
     failure,
     output::OutputArgs,
     report::{self, Reporter},
     run::is_standalone,
 };
-use crate::{
-    cli::{
-        Context, Failure, Need, json_help, missing_repo,
-        output::{self, printable::printable},
-        reach,
-        tasks::{short_id::JOBS, task::Line},
-    },
-    http::{Client, ClientError},
-    jobs::{JobList, JobLog, JobState, JobStatus, RemovedJob},
-    work::plain_text,
+use crate::cli::{
+    Context, Failure, Need, json_help, missing_repo,
+    output::{self, printable::printable},
+    reach,
+    tasks::{short_id::JOBS, task::Line},
 };
 
-const STATUS_ROUTE: &str = "/api/v1/jobs/status";
-
 #[derive(Subcommand, Debug)]
-pub enum ControlCommand {
+pub(super) enum ControlCommand {
     /// List the cluster's detached jobs and this node's foreground jobs, newest first
     #[command(name = "ls", after_help = json_help::<ListOutput>("Examples:
   ipfs-kit job ls
@@ -60,9 +58,13 @@ Examples:
     },
     /// Print the logs of a job's tasks, each line prefixed with the stage and the task's first
     /// entry
-    #[command(after_help = "Examples:
+    #[command(
+        after_help = "The exit code is 1 if a log cannot be read, as when its worker is gone.
+
+Examples:
   ipfs-kit job logs JOB --follow
-  ipfs-kit job logs JOB --failed")]
+  ipfs-kit job logs JOB --failed"
+    )]
     Logs {
         /// Job ID, or a unique prefix of it
         id: String,
@@ -147,7 +149,7 @@ impl Changed {
     }
 }
 
-pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(command: ControlCommand, context: &Context) -> Result<(), Failure> {
     // Outside a cluster, the repo has all that is known about its jobs.
     let is_missing = context
         .repo()
@@ -179,38 +181,30 @@ async fn control(
         ControlCommand::List { state } => list(client, context, &state.unwrap_or_default()).await,
         ControlCommand::Status { id } => show(
             context,
-            &mut client.get_json(STATUS_ROUTE, &[("id", &id)]).await?,
+            &mut client.call(routes::JOBS_STATUS, &[("id", &id)]).await?,
         ),
         ControlCommand::Wait { id, output } => {
-            output.check(&[], &[])?;
+            output.check(&[])?;
             let mut job = wait(client, context, &id).await?;
 
+            let is_completed = job.state == JobState::Completed;
             if let Some(cid) = &job.cid {
-                job.notes.extend(
-                    output
-                        .write(client, cid, &[], job.state == JobState::Completed)
-                        .await?,
-                );
+                let is_whole = is_completed && job.only.is_none();
+                job.notes
+                    .extend(output.write(client, cid, &[], is_whole).await?);
+            } else if is_completed && output.is_set() {
+                return Err(Failure::new(format!(
+                    "failed to write the results of job {id}: that needs a token with the scope read"
+                )));
             }
             show(context, &mut job)?;
             require_completed(&job)
         }
-        ControlCommand::Logs { id, follow, failed } => {
-            let mut logs = client.job_logs(&id, follow, failed).await?;
-            while let Some(JobLog {
-                stage, first, text, ..
-            }) = logs.next().await?
-            {
-                for line in plain_text(&text).lines() {
-                    let line = format!("{stage} {first}: {}", line.replace('\t', " "));
-                    output::write((printable(&line) + "\n").as_bytes())?;
-                }
-                output::flush()?;
-            }
-            Ok(())
-        }
+        ControlCommand::Logs { id, follow, failed } => logs(client, &id, follow, failed).await,
         ControlCommand::Cancel { id } => {
-            let job = change(client, "/api/v1/jobs/cancel", &[("id", &id)]).await?;
+            let job = client
+                .call(routes::JOBS_CANCEL.read_as::<Changed>(), &[("id", &id)])
+                .await?;
             context.show(&job, || job.text())
         }
         ControlCommand::Retry {
@@ -222,7 +216,9 @@ async fn control(
             if from_scratch {
                 query.push(("from_scratch", "true"));
             }
-            let mut job = change(client, "/api/v1/jobs/retry", &query).await?;
+            let mut job = client
+                .call(routes::JOBS_RETRY.read_as::<Changed>(), &query)
+                .await?;
             if !waits {
                 return context.show(&job, || job.text());
             }
@@ -234,6 +230,43 @@ async fn control(
             require_completed(&ended)
         }
         ControlCommand::Rm { ids } => remove(client, context, ids).await,
+    }
+}
+
+/// Prints the logs that can be read, and then fails if others cannot.
+async fn logs(client: &Client, id: &str, follow: bool, failed: bool) -> Result<(), Failure> {
+    let mut logs = client.job_logs(id, follow, failed).await?;
+    let mut first_error = None;
+    let mut unread = 0;
+
+    while let Some(JobLog {
+        stage,
+        first,
+        text,
+        error,
+        ..
+    }) = logs.next().await?
+    {
+        if let Some(error) = error {
+            first_error.get_or_insert(format!("{stage} {first}: {error}"));
+            unread += 1;
+            continue;
+        }
+
+        for line in plain_text(&text).lines() {
+            let line = format!("{stage} {first}: {}", line.replace('\t', " "));
+            output::write((printable(&line) + "\n").as_bytes())?;
+        }
+        output::flush()?;
+    }
+
+    match first_error {
+        Some(error) => Err(Failure::new(format!(
+            "failed to read {}; {}",
+            plural(unread, "log"),
+            printable(&error)
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -267,8 +300,8 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
 /// Returns the job's whole ID.
 async fn remove_one(client: &Client, context: &Context, id: &str) -> Result<String, Failure> {
     let id = JOBS.expand(client, id).await?;
-    let reply = client.call_kubo("/api/v1/jobs/rm", &[("id", &id)]).await?;
-    if reply.json::<RemovedJob>().await?.foreground {
+    let reply = client.call(routes::JOBS_RM, &[("id", &id)]).await?;
+    if reply.foreground {
         context.note(&format!(
             "note: job {id} ran in the foreground, so only its record is removed; `ipfs-kit pin ls` \
              shows the pin on its result, if it has one"
@@ -299,20 +332,12 @@ fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn change(
-    client: &Client,
-    route: &'static str,
-    query: &[(&'static str, &str)],
-) -> Result<Changed, ClientError> {
-    client.call_kubo(route, query).await?.json().await
-}
-
 async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Failure> {
     let mut output = ListOutput { jobs: Vec::new() };
     let mut next = Some(String::new());
     while let Some(after) = next {
         let query = [("state", state), ("after", &after), ("foreground", "true")];
-        let page: JobList = client.get_json("/api/v1/jobs", &query).await?;
+        let page: JobList = client.call(routes::JOBS, &query).await?;
         output.jobs.extend(page.jobs);
         next = page.next;
     }

@@ -2,11 +2,10 @@
 
 use std::{fmt::Write, path::PathBuf};
 
-use crate::{
-    cli::{Context, output::printable::printable},
-    http::access::redact,
-    jobs::{FailedTask, JobStage, shell_option, shell_word},
-};
+use ipfs_kit_jobs::{FailedTask, JobStage, shell_option, shell_word};
+use ipfs_kit_server::http::access::redact;
+
+use crate::cli::{Context, output::printable::printable};
 
 const PROGRAM: &str = "ipfs-kit ";
 /// What precedes the program in the command of a failed task.
@@ -15,7 +14,7 @@ const LAST_OPTION: &str = " --parallel 0 ";
 /// The local paths that a job was given. A command with them reads the user's later edits, and
 /// outlives garbage collection.
 #[derive(Default)]
-pub struct LocalPaths {
+pub(super) struct LocalPaths {
     /// Inputs by their CIDs.
     pub inputs: Vec<(String, String)>,
     /// For each stage, the options that name its local program.
@@ -25,7 +24,7 @@ pub struct LocalPaths {
 
 impl LocalPaths {
     /// Puts the paths in place of the CIDs in a task's command.
-    pub fn apply(&self, task: &mut FailedTask, stages: &[JobStage]) {
+    pub(super) fn apply(&self, task: &mut FailedTask, stages: &[JobStage]) {
         let Some(command) = &mut task.repeat else {
             return;
         };
@@ -59,7 +58,7 @@ impl LocalPaths {
 }
 
 /// A command of ours with the options that reach the same node as this one.
-pub fn on_same_node(context: &Context, command: &str) -> String {
+pub(super) fn on_same_node(context: &Context, command: &str) -> String {
     let common = &context.common;
     let path_option = |name: &str, path: &Option<PathBuf>| {
         Some(shell_option(name, &path.as_ref()?.to_string_lossy()))
@@ -79,7 +78,7 @@ pub fn on_same_node(context: &Context, command: &str) -> String {
 }
 
 /// Prints the explanation of each failed task that has one.
-pub fn explain(context: &Context, job: Option<&str>, failed: &[FailedTask]) {
+pub(super) fn explain(context: &Context, job: Option<&str>, failed: &[FailedTask]) {
     let place = match context.common.api_url {
         Some(_) => "on that node alone",
         None => "on this machine",

@@ -6,22 +6,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ipfs_kit_client::{AddOptions, Client, incremental::Incremental, survey::ignored_note};
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::{content::local::Scan, names::ContentPath};
+use ipfs_kit_jobs::{Job, shell_option};
+
 use super::program::ProgramArgs;
-use crate::{
-    cli::{
-        Failure,
-        output::printable::printable,
-        tasks::task::need,
-        upload::{self, walk_options},
-    },
-    content::local::Scan,
-    http::{
-        Client,
-        client::{AddOptions, incremental::Incremental},
-    },
-    jobs::{Job, shell_option},
-    names::ContentPath,
-    registry::is_reference,
+use crate::cli::{
+    Failure,
+    output::printable::printable,
+    tasks::task::need,
+    upload::{self, walk_options},
 };
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -36,7 +31,7 @@ fn is_local(input: &str) -> bool {
 }
 
 /// Reads a job file in YAML or JSON. Its paths are relative to its folder.
-pub fn read(path: &Path) -> Result<Job, Failure> {
+pub(super) fn read(path: &Path) -> Result<Job, Failure> {
     let failure = |reason: String| Failure::new(format!("{}: {reason}", path.display()));
 
     let mut bytes = Vec::new();
@@ -78,7 +73,7 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
 
 /// The local files that a job reads.
 #[derive(Default)]
-pub struct LocalInputs {
+pub(super) struct LocalInputs {
     /// The canonical paths of all inputs, and of the targets of their links.
     pub all: Vec<PathBuf>,
     /// The paths in `all` that belong to `--over`.
@@ -90,7 +85,7 @@ pub struct LocalInputs {
 }
 
 /// Scans the inputs that are local files or folders, before anything is added.
-pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Failure> {
+pub(super) async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Failure> {
     let programs = job
         .stages
         .iter()
@@ -121,8 +116,12 @@ pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Fai
         }
 
         let survey = upload::survey(Path::new(input), with_hidden).await?;
-        if let Some(warning) = survey.warning() {
-            local.notes.push(format!("{}: {warning}", printable(input)));
+        for note in survey
+            .warning()
+            .into_iter()
+            .chain(ignored_note(&survey.ignored))
+        {
+            local.notes.push(format!("{}: {note}", printable(input)));
         }
         if *input == over {
             local.over.clone_from(&survey.roots);
@@ -144,7 +143,7 @@ fn programs(job: &Job) -> Vec<Option<&String>> {
 
 /// For each stage with a local program, the options of `job run` that send it. `first` belongs to
 /// the job's first program.
-pub fn program_options(job: &Job, first: &ProgramArgs) -> Vec<Option<String>> {
+pub(super) fn program_options(job: &Job, first: &ProgramArgs) -> Vec<Option<String>> {
     let mut further = first.to_words();
     let options = |program: Option<&String>| {
         let path = program?;
@@ -157,7 +156,7 @@ pub fn program_options(job: &Job, first: &ProgramArgs) -> Vec<Option<String>> {
 
 /// Adds the local inputs, replaces their paths in `job` by CIDs, and returns each CID with its
 /// path. They are not pinned, because a pin would outlast the job.
-pub async fn add(
+pub(super) async fn add(
     client: &Client,
     job: &mut Job,
     mut scans: HashMap<String, Scan>,

@@ -16,7 +16,7 @@ use crate::cli::{Context, Failure};
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit job run word-count --over CID")]
-pub struct JobArgs {
+pub(crate) struct JobArgs {
     #[command(subcommand)]
     command: JobCommand,
 }
@@ -31,7 +31,7 @@ enum JobCommand {
     Control(control::ControlCommand),
 }
 
-pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         JobCommand::Run(args) => Box::pin(run::run(*args, context)).await,
         JobCommand::Pack(args) => Box::pin(program::run(args, context)).await,

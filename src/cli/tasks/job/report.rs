@@ -2,19 +2,18 @@
 
 use std::fmt::Write;
 
-use crate::{
-    base::time,
-    cli::{Context, output::printable::printable, tasks::task::Line},
-    jobs::{FailedTask, JobOutput, JobStage, JobStatus},
-    node::JobProgress,
-};
+use ipfs_kit_base::time;
+use ipfs_kit_jobs::{FailedTask, JobOutput, JobStage, JobStatus};
+use ipfs_kit_node::JobProgress;
+
+use crate::cli::{Context, output::printable::printable, tasks::task::Line};
 
 /// The maximum number of failed tasks listed in text output.
 const MAX_FAILED: usize = 20;
 
 /// Shows progress, with a note for each new stage and each new reason for waiting.
 #[derive(Default)]
-pub struct Reporter {
+pub(super) struct Reporter {
     stage: usize,
     waiting: Option<String>,
 }
@@ -70,7 +69,7 @@ fn first_entry(task: &FailedTask) -> String {
 }
 
 /// The summary of a foreground job. Its last line is the result's CID.
-pub fn outcome(output: &JobOutput) -> String {
+pub(super) fn outcome(output: &JobOutput) -> String {
     let JobOutput {
         cid,
         entries,
@@ -152,7 +151,7 @@ fn retention(job: &JobStatus) -> String {
     }
 }
 
-pub fn status(job: &JobStatus) -> String {
+pub(super) fn status(job: &JobStatus) -> String {
     let mut lines = vec![
         ("job", job.id.clone()),
         ("name", job.name.clone()),
@@ -194,7 +193,7 @@ pub fn status(job: &JobStatus) -> String {
 }
 
 /// The line above those of [`row`].
-pub fn heading() -> String {
+pub(super) fn heading() -> String {
     let time_width = time::utc(0).len();
     format!(
         "{:16} {:9} {:time_width$} {:>11} NAME",
@@ -203,7 +202,7 @@ pub fn heading() -> String {
 }
 
 /// A job's line in `job ls`.
-pub fn row(job: &JobStatus) -> String {
+pub(super) fn row(job: &JobStatus) -> String {
     let state = job.state.name();
     let tasks = format!("{}/{}", job.ended, job.tasks);
     let remark = if job.foreground { " (foreground)" } else { "" };

@@ -7,6 +7,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::watch;
 
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_jobs::{JobState, JobStatus};
+use ipfs_kit_member::Cluster;
+use ipfs_kit_node::{Job, JobOutput, JobProgress};
+use ipfs_kit_server::http::{access::owner::OwnerProof, model::JobEvent};
+
 use super::{
     failure::{self, LocalPaths},
     files,
@@ -14,18 +20,12 @@ use super::{
     program::{Packer, ProgramArgs},
     report::{self, Reporter},
 };
-use crate::{
-    cli::{
-        Context, Failure, Need, json_help,
-        node::daemon::Stop,
-        reach,
-        tasks::task::{Line, need, pair, with_needs},
-        upload,
-    },
-    cluster::Cluster,
-    http::{Client, access::owner::OwnerProof, model::JobEvent},
-    jobs::{JobState, JobStatus},
-    node::{Job, JobOutput, JobProgress},
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    node::daemon::Stop,
+    reach,
+    tasks::task::{Line, need, pair, with_needs},
+    upload,
 };
 
 #[derive(Args, Debug)]
@@ -34,8 +34,8 @@ use crate::{
 each task gets some of its lines in a file named `list`. Symbolic links are followed.
 
 The results are merged into one folder, which is pinned. A result that is a file is named after
-its task's only entry (see `--chunk`), or else result-N. Two different files with the same name
-are an error. If a task fails, the exit code is 1, and the results of the other tasks are kept.
+its task's only entry (see `--chunk`), or else result-N. Two files with the same name are an
+error. If a task fails, the exit code is 1, and the results of the other tasks are kept.
 
 Without a cluster, the job runs on this machine and needs no daemon.
 With `--timeout`, the job is cancelled if no task ends for that long.
@@ -48,12 +48,12 @@ Examples:
   ipfs-kit job run hash --over CID --reduce word-count
   ipfs-kit job run thumbnail --over dataset:photos@3 --push dataset:thumbs
   ipfs-kit job run --file job.yaml"))]
-// `job pack` and `job wait` share these options, and have the space to show them.
+// `job pack` shares these options, and has the space to show them.
 #[command(mut_args = |arg| match arg.get_id().as_str() {
-    "entry" | "args" | "env" | "requirements" | "delete" => arg.hide_short_help(true),
+    "entry" | "args" | "env" | "requirements" => arg.hide_short_help(true),
     _ => arg,
 })]
-pub struct RunArgs {
+pub(super) struct RunArgs {
     /// The kind of task
     #[arg(required_unless_present_any = ["program", "file"], conflicts_with_all = ["program", "file"])]
     kind: Option<String>,
@@ -83,7 +83,7 @@ pub struct RunArgs {
     push: Option<String>,
     /// Run the job in the background on the cluster, and print its ID once it no longer needs this
     /// node
-    #[arg(long, alias = "no-wait", conflicts_with_all = ["output", "delete"])]
+    #[arg(long, alias = "no-wait", conflicts_with = "output")]
     detach: bool,
     /// Name of the job in `job ls` and `pin ls` [default: its script's]; also the message of a
     /// pushed version
@@ -225,7 +225,7 @@ fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
     }
 }
 
-pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let RunArgs { detach, hidden, .. } = args;
     let incremental = upload::incremental(context, args.rehash, Default::default());
     let folder = args.output.clone();
@@ -244,12 +244,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
             .flatten()
             .flat_map(std::fs::canonicalize),
     );
-    if job.only.is_some() && folder.delete {
-        return Err(Failure::new(
-            "`--delete` cannot be used with a job that has `only`: it would remove the other results",
-        ));
-    }
-    folder.check(&local.over, &local.all)?;
+    folder.check(&local.over)?;
     for note in &local.notes {
         context.note(&format!("note: {note}"));
     }
@@ -297,9 +292,10 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
             paths.apply(task, &outcome.stages);
         }
 
+        let is_whole = outcome.failed.is_empty() && job.only.is_none();
         outcome.notes.extend(
             folder
-                .write(&client, &outcome.cid, &local.all, outcome.failed.is_empty())
+                .write(&client, &outcome.cid, &local.all, is_whole)
                 .await?,
         );
         for note in &outcome.notes {
@@ -344,7 +340,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
 
 /// Submits a detached job, and returns its ID.
 async fn submit_detached(client: &Client, job: &Job) -> Result<String, Failure> {
-    let status: JobStatus = client.post_json("/api/v1/jobs/submit", job).await?;
+    let status: JobStatus = client.post(routes::JOBS_SUBMIT, job).await?;
     if status.state == JobState::Failed && status.tasks == 0 {
         return Err(Failure::new(format!(
             "job {} failed to start: {}",
@@ -393,7 +389,7 @@ async fn foreground(
     };
 
     let running = async {
-        let mut events = client.post_lines("/api/v1/jobs", job).await?;
+        let mut events = client.post(routes::JOBS_RUN, job).await?;
         let mut reporter = Reporter::default();
         loop {
             match events.next().await? {

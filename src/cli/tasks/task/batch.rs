@@ -9,26 +9,25 @@ use std::{
 
 use clap::Args;
 
+use ipfs_kit_base::{
+    HasKind, Kind, alongside, cid,
+    retry::{self, Retry},
+    spawn_blocking, text_file,
+};
+use ipfs_kit_client::{Client, ClientError, routes};
+use ipfs_kit_cluster::TaskState;
+use ipfs_kit_server::http::{
+    model::TaskReply,
+    rest::task_batches::{BatchEntry, BatchOrder, BatchReply, BatchTask, MAX_TASKS},
+};
+
 use super::{
     batch_file::{self, FileTask},
     need,
     outcomes::Outcomes,
     state_of, wait_for_end, with_needs, with_waiting_line,
 };
-use crate::{
-    base::{
-        HasKind, Kind, alongside, cid,
-        retry::{self, Retry},
-        spawn_blocking, text_file,
-    },
-    cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop},
-    cluster::TaskState,
-    http::{
-        client::{Client, ClientError},
-        model::TaskReply,
-        rest::task_batches::{BatchEntry, BatchOrder, BatchReply, BatchTask, MAX_TASKS},
-    },
-};
+use crate::cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop};
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The maximum size of the tasks in one request, well below the API's limit of 256 KiB.
@@ -49,7 +48,7 @@ The exit code is 1 unless all tasks are accepted and, with `--wait`, completed.
 
 Examples:
   ipfs-kit task batch tasks.jsonl --wait"#))]
-pub struct BatchArgs {
+pub(crate) struct BatchArgs {
     /// File with one task per line or a JSON array, up to 64 MiB; `-` reads standard input
     file: PathBuf,
     /// Wait for the tasks to end, for each up to `--timeout`; one that takes longer goes on
@@ -276,8 +275,7 @@ async fn submit(
             ))
         };
 
-        let submitting =
-            retry_while_busy(|| client.post_tasks::<BatchReply>("/api/v1/tasks/batch", &order));
+        let submitting = retry_while_busy(|| client.submit(routes::TASKS_BATCH, &order));
         let submitting = with_waiting_line(context, "a master to accept the tasks", submitting);
         let answer = tokio::select! {
             answer = submitting => answer,

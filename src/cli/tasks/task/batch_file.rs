@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// A task of the file.
-pub struct FileTask {
+pub(super) struct FileTask {
     pub kind: String,
     /// A CID, or a path below one.
     pub input: Option<String>,
@@ -28,7 +28,7 @@ struct Written {
 }
 
 /// The JSON of each task, with its place for errors: lines, or the items of one array.
-pub fn items(text: &str) -> Result<Vec<(String, &str)>, String> {
+pub(super) fn items(text: &str) -> Result<Vec<(String, &str)>, String> {
     if !text.trim_start().starts_with('[') {
         let lines = (1..).zip(text.lines());
         let lines = lines.filter(|(_, line)| !line.trim().is_empty());
@@ -45,7 +45,7 @@ pub fn items(text: &str) -> Result<Vec<(String, &str)>, String> {
     })))
 }
 
-pub fn parse(json: &str) -> Result<FileTask, String> {
+pub(super) fn parse(json: &str) -> Result<FileTask, String> {
     let written: Written = serde_json::from_str(json)
         .map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
 

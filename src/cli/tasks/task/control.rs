@@ -5,16 +5,15 @@ use std::collections::HashSet;
 use clap::{Subcommand, builder::PossibleValuesParser};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
+
+use ipfs_kit_client::{Client, routes};
+use ipfs_kit_server::http::{
+    model::{ExplainReply, OutputReply, TaskReply, TaskReport, TasksReply},
+    rest::tasks::TaskIdRequest,
+};
 
 use super::{TASKS, require_completed, text, wait_for_end, with_waiting_line};
-use crate::{
-    cli::{Context, Failure, Item, Listing, json_help, output},
-    http::{
-        Client,
-        model::{ExplainReply, OutputReply, TaskReply, TaskReport, TasksReply},
-    },
-};
+use crate::cli::{Context, Failure, Item, Listing, json_help, output};
 
 /// The length of one long poll for a task's next change.
 const CHANGE_POLL_MS: u128 = 20_000;
@@ -32,7 +31,7 @@ const STATES: [&str; 7] = [
 
 /// Lists, follows, explains, cancels and repeats tasks.
 #[derive(Subcommand, Debug)]
-pub enum ControlCommand {
+pub(crate) enum ControlCommand {
     /// List tasks, unfinished ones first
     #[command(after_help = json_help::<Listing<TaskReply>>(
         "Ended tasks are listed until an hour after they expire. A busy cluster deletes
@@ -125,7 +124,7 @@ impl Item for TaskReply {
 
 /// A change of a task's state.
 #[derive(Serialize, JsonSchema)]
-pub struct TaskChange {
+pub(super) struct TaskChange {
     /// The new state, as in `task status`
     state: String,
     /// Time of the change, in milliseconds since 1970
@@ -140,7 +139,7 @@ impl Item for TaskChange {
     const LIST: &'static str = "changes";
 }
 
-pub async fn run(
+pub(super) async fn run(
     mut command: ControlCommand,
     client: &Client,
     context: &Context,
@@ -156,20 +155,20 @@ pub async fn run(
         ControlCommand::Logs { id, follow } => logs(client, context, &id, follow).await,
         ControlCommand::Explain { id } => {
             let query = [("id", id.as_str())];
-            let asking = client.get_json::<ExplainReply>("/api/v1/tasks/explain", &query);
+            let asking = client.call(routes::TASKS_EXPLAIN, &query);
             let reply = with_waiting_line(context, answer, asking).await?;
             let names = crate::cli::cluster::names::Names::read(client).await;
             context.show(&reply, || names.annotate(&explanation(&reply)))
         }
         ControlCommand::Cancel { id } => {
-            let body = json!({"id": id});
-            let cancelling = client.post_json::<TaskReport>("/api/v1/tasks/cancel", &body);
+            let body = TaskIdRequest { id: id.clone() };
+            let cancelling = client.post(routes::TASKS_CANCEL, &body);
             let reply = with_waiting_line(context, answer, cancelling).await?;
             context.show(&reply, || text(&reply.task))
         }
         ControlCommand::Retry { id, wait } => {
-            let body = json!({"id": id});
-            let submitting = client.post_json::<TaskReport>("/api/v1/tasks/retry", &body);
+            let body = TaskIdRequest { id: id.clone() };
+            let submitting = client.post(routes::TASKS_RETRY, &body);
             let reply =
                 with_waiting_line(context, "a master to accept the task", submitting).await?;
             if !wait {
@@ -187,7 +186,7 @@ pub async fn run(
 fn explanation(reply: &ExplainReply) -> String {
     let mut text = format!("{}: {}", reply.state, reply.reason);
     for failure in &reply.failures {
-        let time = crate::base::time::utc(failure.ended_ms);
+        let time = ipfs_kit_base::time::utc(failure.ended_ms);
         text += &format!("\nfailed {time} on {}: {}", failure.worker, failure.error);
     }
     for member in &reply.members {
@@ -211,7 +210,7 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
             .collect();
-        let page: TasksReply = client.get_json("/api/v1/tasks", &query).await?;
+        let page: TasksReply = client.call(routes::TASKS.read_as(), &query).await?;
 
         for task in page.tasks {
             if unfinished.contains(&task.id) {
@@ -255,7 +254,7 @@ async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failu
     loop {
         let after = seen.to_string();
         let query = [("id", id), ("after", &after), ("wait_ms", &wait_ms)];
-        let report: TaskReport = client.get_json("/api/v1/tasks/status", &query).await?;
+        let report: TaskReport = client.call(routes::TASKS_STATUS, &query).await?;
         let TaskReport {
             task,
             waiting,
@@ -306,7 +305,7 @@ async fn logs(client: &Client, context: &Context, id: &str, follow: bool) -> Res
         if follow {
             query.push(("wait_ms", OUTPUT_POLL_MS));
         }
-        let part: OutputReply = client.get_json("/api/v1/tasks/output", &query).await?;
+        let part: OutputReply = client.call(routes::TASKS_OUTPUT, &query).await?;
 
         if attempt.is_some() && part.attempt != attempt {
             context.note(&format!(

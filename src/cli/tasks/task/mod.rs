@@ -12,31 +12,28 @@ use indicatif::{ProgressBar, ProgressStyle};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::{CollectMap, HasKind, Kind};
+use ipfs_kit_client::{Client, ClientError, routes};
+use ipfs_kit_cluster::{
+    TaskState,
+    model::{
+        needs::{Feature, NEEDS},
+        spec::MAX_LIFE_MS,
+    },
+};
+use ipfs_kit_config::value::read_size;
+use ipfs_kit_server::http::model::{TaskOrder, TaskReply, TaskReport};
+
 use super::short_id::TASKS;
 use control::ControlCommand;
 
-use crate::{
-    base::{CollectMap, HasKind, Kind},
-    cli::{
-        Context, Failure, Need,
-        args::Format,
-        content::resolve::cid_of,
-        json_help,
-        output::{self, progress::SCREEN},
-        reach,
-    },
-    cluster::{
-        TaskState,
-        model::{
-            needs::{Feature, NEEDS},
-            spec::MAX_LIFE_MS,
-        },
-    },
-    config::value::read_size,
-    http::{
-        client::{Client, ClientError},
-        model::{TaskOrder, TaskReply, TaskReport},
-    },
+use crate::cli::{
+    Context, Failure, Need,
+    args::Format,
+    content::resolve::cid_of,
+    json_help,
+    output::{self, progress::SCREEN},
+    reach,
 };
 
 /// Interval for polling a task and redrawing its status line.
@@ -50,14 +47,14 @@ const FIRST_POLL_DELAY: Duration = Duration::from_millis(300);
   ipfs-kit task submit word-count CID --wait     prints the task's ID and its result's CID
   ipfs-kit task logs ID --follow                 prints the task's log
   ipfs-kit task result ID                        writes the result")]
-pub struct TaskArgs {
+pub(crate) struct TaskArgs {
     #[command(subcommand)]
     pub command: TaskCommand,
 }
 
 /// The subcommands of `task`.
 #[derive(Subcommand, Debug)]
-pub enum TaskCommand {
+pub(crate) enum TaskCommand {
     /// Submit a task, and return once a master has accepted it
     #[command(after_help = json_help::<TaskReport>(
         "Built-in kinds:
@@ -171,10 +168,10 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 
 /// Submits a task.
 async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
-    client.post_tasks("/api/v1/tasks", order).await
+    client.submit(routes::TASKS_SUBMIT, order).await
 }
 
-pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
+pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
 
@@ -421,6 +418,17 @@ async fn result(
         )));
     }
     let Some(cid) = task.result else {
+        // The status hides the result from a token that may not read it.
+        let query = [("id", id)];
+        let asked = client.call(routes::TASKS_RESULT, &query);
+        if let Some(refusal) = asked
+            .await
+            .err()
+            .filter(|error| error.kind() == Kind::Denied)
+        {
+            return Err(refusal.into());
+        }
+
         return Err(Failure::new(format!(
             "task {id} completed without a result: its kind has none, or its program wrote no file"
         )));

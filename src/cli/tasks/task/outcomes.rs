@@ -7,8 +7,8 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::http::{
-    client::{Client, ClientError},
+use ipfs_kit_client::{Client, ClientError, routes};
+use ipfs_kit_server::http::{
     model::TaskReply,
     rest::task_stream::{StreamLine, StreamOrder},
 };
@@ -61,7 +61,7 @@ impl Outcomes {
             ..StreamOrder::default()
         };
 
-        let mut lines = client.post_lines("/api/v1/tasks/stream", &order).await?;
+        let mut lines = client.post(routes::TASKS_STREAM, &order).await?;
         while let Some(StreamLine { ended, .. }) = lines.next().await? {
             let Some(report) = ended else { continue };
 

@@ -15,17 +15,16 @@ use std::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::cbor;
+use ipfs_kit_store::{Batch, Kv};
+
 use crate::{
-    base::cbor,
-    cluster::{
-        raft::{
-            state_machine::{APPLIED, Applied, RAFT_TABLE},
-            stored,
-            types::{MAX_RECORD_BYTES, SnapshotMetaOf, decode_small},
-        },
-        state::{STATE_TABLES, reader::hash_row},
+    raft::{
+        state_machine::{APPLIED, Applied, RAFT_TABLE},
+        stored,
+        types::{MAX_RECORD_BYTES, SnapshotMetaOf, decode_small},
     },
-    store::{Batch, Kv},
+    state::{STATE_TABLES, reader::hash_row},
 };
 
 pub(super) const MAGIC_1: &[u8; 8] = b"IPKSNAP1";
@@ -176,19 +175,11 @@ pub(super) fn write_row(rows: &mut Vec<u8>, table: &str, key: &[u8], value: &[u8
 
 /// Writes the state of `kv` durably to `path`, calling `check_space` regularly to check the free
 /// disk space. Blocks.
-///
-/// At feature level 0 some masters read `IPKSNAP1` only, and later tables are empty.
 pub(super) fn write(
     kv: &dyn Kv,
-    level: u32,
     path: &Path,
     check_space: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<SnapshotMetaOf> {
-    if level == 0
-        && let Some(meta) = write_as(Format::One, &STATE_TABLES, kv, path, check_space)?
-    {
-        return Ok(meta);
-    }
     write_as(Format::Two, &STATE_TABLES, kv, path, check_space)?
         .ok_or_else(|| damaged("the store returned its tables out of order"))
 }
@@ -357,7 +348,7 @@ pub(super) fn load(path: &Path) -> io::Result<(SnapshotMetaOf, Batch)> {
 }
 
 /// Checks a whole snapshot, and passes the table, key and value of each row to `each`. Blocks.
-pub(crate) fn read_rows(
+pub fn read_rows(
     from: &mut impl Read,
     each: impl FnMut(&'static str, &[u8], &[u8]),
 ) -> io::Result<()> {

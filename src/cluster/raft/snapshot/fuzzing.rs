@@ -2,18 +2,17 @@
 
 use std::io;
 
+use ipfs_kit_base::{cbor, fuzz::Input};
+
 use super::format::{
     END, Head, MAGIC_1, MAGIC_2, META, ROWS, StateHash, TABLES_1, read_from, write_frame, write_row,
 };
 use crate::{
-    base::{cbor, fuzz::Input},
-    cluster::{
-        raft::{
-            stored,
-            types::{SnapshotMetaOf, decode_small},
-        },
-        state::STATE_TABLES,
+    raft::{
+        stored,
+        types::{SnapshotMetaOf, decode_small},
     },
+    state::STATE_TABLES,
 };
 
 fn read(bytes: &[u8], each: impl FnMut(&'static str, &[u8], &[u8])) -> io::Result<SnapshotMetaOf> {

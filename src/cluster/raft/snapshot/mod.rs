@@ -17,8 +17,10 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use format::{check, read_rows};
+pub(super) use format::check;
+pub use format::read_rows;
 #[cfg(any(fuzzing, test))]
 pub(crate) use fuzzing::fuzz;
-pub(crate) use retention::{LogSizes, maintain_log};
-pub(crate) use store::{SnapshotContent, SnapshotFile, SnapshotStore};
+pub(super) use retention::LogSizes;
+pub(crate) use retention::maintain_log;
+pub(super) use store::{SnapshotContent, SnapshotFile, SnapshotStore};

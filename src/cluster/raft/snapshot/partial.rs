@@ -9,7 +9,7 @@ use std::{
 
 use tokio::sync::{Mutex, MutexGuard, watch};
 
-use crate::base::time;
+use ipfs_kit_base::time;
 
 /// The prefix of partial files.
 const PREFIX: &str = "part-";
@@ -47,7 +47,7 @@ impl PartialSnapshots {
     /// Acquires the right to receive a snapshot. The newest stream gets it, because an older one
     /// may be broken without an error yet; the older stream must release it when
     /// [`ReceivePermit::superseded`] resolves.
-    pub async fn acquire(&self, timeout: Duration) -> Option<ReceivePermit<'_>> {
+    pub(crate) async fn acquire(&self, timeout: Duration) -> Option<ReceivePermit<'_>> {
         let mut number = 0;
         self.newest.send_modify(|newest| {
             *newest += 1;
@@ -67,7 +67,7 @@ impl PartialSnapshots {
 
     /// Opens the partial file of the snapshot `name`. Removes other partial files when they are too
     /// many or too old. Blocks.
-    pub fn open(&self, name: &str) -> io::Result<OpenPartial> {
+    pub(crate) fn open(&self, name: &str) -> io::Result<OpenPartial> {
         let path = self.folder.join(format!("{PREFIX}{name}"));
 
         let mut others = self.list()?;
@@ -89,7 +89,7 @@ impl PartialSnapshots {
     }
 
     /// Removes the partial files that are too old, unless a snapshot is being received. Blocks.
-    pub fn expire(&self) -> io::Result<()> {
+    pub(crate) fn expire(&self) -> io::Result<()> {
         let Ok(_held) = self.receiving.try_lock() else {
             return Ok(());
         };
@@ -102,7 +102,7 @@ impl PartialSnapshots {
     }
 
     /// Removes all partial files. Blocks.
-    pub fn clear(&self) -> io::Result<()> {
+    pub(crate) fn clear(&self) -> io::Result<()> {
         self.list()?
             .into_iter()
             .try_for_each(|(_, path)| fs::remove_file(path))
@@ -138,7 +138,7 @@ pub(crate) struct ReceivePermit<'s> {
 
 impl ReceivePermit<'_> {
     /// Resolves when a newer stream requests the permit.
-    pub async fn superseded(&mut self) {
+    pub(crate) async fn superseded(&mut self) {
         let number = self.number;
         // The sender is not dropped before the mutex of the guard.
         let _ = self.newest.wait_for(|newest| *newest > number).await;

@@ -12,19 +12,17 @@ use futures::io::{ReadHalf, WriteHalf};
 use openraft::{Snapshot, async_runtime::WatchReceiver};
 use tokio::time::{sleep, timeout};
 
-use crate::{
-    base::{frame, random},
-    cluster::raft::{
-        link::BoxDuplex,
-        server::{READ_TIMEOUT, RaftServer, read_message, text},
-        snapshot_messages::{
-            CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer,
-            SnapshotReply,
-        },
-        types::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf},
-        wire::MAX_FRAME_BYTES,
+use ipfs_kit_base::{frame, random};
+use ipfs_kit_store::Batch;
+
+use crate::raft::{
+    link::BoxDuplex,
+    server::{READ_TIMEOUT, RaftServer, read_message, text},
+    snapshot_messages::{
+        CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer, SnapshotReply,
     },
-    store::Batch,
+    types::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf},
+    wire::MAX_FRAME_BYTES,
 };
 
 use super::{
@@ -64,7 +62,7 @@ type Writer = WriteHalf<BoxDuplex>;
 
 impl RaftServer {
     /// Protocol version 1.0: receives a whole snapshot.
-    pub(in crate::cluster::raft) async fn receive_snapshot(
+    pub(in crate::raft) async fn receive_snapshot(
         &self,
         reader: &mut Reader,
     ) -> Result<VoteOf, String> {
@@ -90,7 +88,7 @@ impl RaftServer {
     }
 
     /// Protocol version 1.1: resumes a transfer.
-    pub(in crate::cluster::raft) async fn resume_snapshot(
+    pub(in crate::raft) async fn resume_snapshot(
         &self,
         reader: &mut Reader,
         writer: &mut Writer,
@@ -324,7 +322,7 @@ async fn with_progress<T>(writer: &mut Writer, work: impl Future<Output = T>) ->
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
-    crate::base::spawn_blocking(work)
+    ipfs_kit_base::spawn_blocking(work)
         .await
         .map_err(text)?
         .map_err(text)

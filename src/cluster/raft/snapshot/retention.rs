@@ -7,10 +7,9 @@ use std::{
 
 use openraft::async_runtime::WatchReceiver;
 
-use crate::{
-    base::time,
-    cluster::raft::{OpenRaft, Raft, SnapshotPolicy, StateMachine},
-};
+use ipfs_kit_base::time;
+
+use crate::raft::{OpenRaft, Raft, SnapshotPolicy, StateMachine};
 
 /// Bytes of the log kept behind a snapshot.
 const KEPT_BYTES: u64 = 128 << 20;
@@ -18,6 +17,7 @@ const KEPT_BYTES: u64 = 128 << 20;
 const LAGGING_BYTES: u64 = 512 << 20;
 /// The limit of entries kept for followers that lag. Each takes 12 bytes of memory.
 const LAGGING_ENTRIES: u64 = 1_000_000;
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Entries kept while no snapshot can be written.
 const DISK_FULL_ENTRIES: u64 = 1_000;
 /// Bytes of entries that end an interval of the [`SnapshotPolicy`], however few entries they are.
@@ -44,7 +44,7 @@ const MARK_BYTES: u64 = 64 * 1024;
 
 impl LogSizes {
     /// Adds the entries up to `index`, with `bytes` in total.
-    pub fn add(&mut self, index: u64, bytes: u64) {
+    pub(crate) fn add(&mut self, index: u64, bytes: u64) {
         self.total += bytes;
         let before = self.marks.iter().rev().nth(1).map_or(0, |(_, upto)| *upto);
         match self.marks.back_mut() {
@@ -220,8 +220,22 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
 impl Raft {
     /// Why the last snapshot of this node could not be written, if it failed. Raft continues, but
     /// its log grows until a retry succeeds.
-    pub fn postponed_snapshot(&self) -> Option<String> {
+    pub(crate) fn postponed_snapshot(&self) -> Option<String> {
         self.inner.machine.snapshots().postponed()
+    }
+
+    /// Repeats a failed snapshot without its backoff; returns once that fails too.
+    pub(crate) async fn snapshot_failure(&self) -> std::io::Error {
+        loop {
+            if self.postponed_snapshot().is_some() {
+                let snapshots = self.inner.machine.snapshots().clone();
+                let building = ipfs_kit_base::spawn_blocking(move || snapshots.build().map(drop));
+                if let Ok(Err(error)) = building.await {
+                    return error;
+                }
+            }
+            tokio::time::sleep(FAILURE_POLL_INTERVAL).await;
+        }
     }
 }
 

@@ -10,19 +10,17 @@ use futures::{
 use openraft::errors::RPCError;
 use tokio::{sync::mpsc, time::timeout};
 
-use crate::{
-    base::{frame, spawn_blocking},
-    cluster::raft::{
-        link::BoxDuplex,
-        network::{NetworkClient, Rpc, SnapshotStream, network_error, read_response, unreachable},
-        snapshot_messages::{
-            CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer,
-            SnapshotReply,
-        },
-        state_machine::SnapshotOf,
-        types::{SnapshotMetaOf, TypeConfig, VoteOf},
-        wire::RaftResponse,
+use ipfs_kit_base::{frame, spawn_blocking};
+
+use crate::raft::{
+    link::BoxDuplex,
+    network::{NetworkClient, Rpc, SnapshotStream, network_error, read_response, unreachable},
+    snapshot_messages::{
+        CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer, SnapshotReply,
     },
+    state_machine::SnapshotOf,
+    types::{SnapshotMetaOf, TypeConfig, VoteOf},
+    wire::RaftResponse,
 };
 
 use super::{SnapshotContent, SnapshotStore, format};
@@ -38,7 +36,7 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 impl NetworkClient {
     /// Sends a snapshot and returns the receiver's vote. The transfer has no total time limit,
     /// whatever openraft's is: it continues while it makes progress.
-    pub(in crate::cluster::raft) async fn send_snapshot(
+    pub(in crate::raft) async fn send_snapshot(
         &self,
         vote: VoteOf,
         snapshot: SnapshotOf,

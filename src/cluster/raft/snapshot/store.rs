@@ -15,14 +15,10 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::{
-    base::{backoff::Backoff, random, time},
-    cluster::{
-        raft::types::{LogIdOf, SnapshotMetaOf},
-        state::{KvTables, StateReader},
-    },
-    store::{Batch, Kv},
-};
+use ipfs_kit_base::{backoff::Backoff, random, time};
+use ipfs_kit_store::{Batch, Kv};
+
+use crate::raft::types::{LogIdOf, SnapshotMetaOf};
 
 use super::{
     format,
@@ -143,7 +139,11 @@ impl SnapshotStore {
     /// Opens or creates the folder. A snapshot that is newer than the state (`applied`) is
     /// installed, because a crash has interrupted its installation; a damaged one is left to
     /// [`SnapshotStore::check_recoverable`].
-    pub fn open(kv: Arc<dyn Kv>, folder: &Path, applied: Option<LogIdOf>) -> io::Result<Self> {
+    pub(crate) fn open(
+        kv: Arc<dyn Kv>,
+        folder: &Path,
+        applied: Option<LogIdOf>,
+    ) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
@@ -169,7 +169,7 @@ impl SnapshotStore {
         match found {
             Ok((meta, batch)) => {
                 if let Some(batch) = batch {
-                    kv.commit(batch, crate::store::Durability::Immediate)
+                    kv.commit(batch, ipfs_kit_store::Durability::Immediate)
                         .map_err(io::Error::other)?;
                 }
                 status.current = Some(meta);
@@ -196,7 +196,7 @@ impl SnapshotStore {
 
     /// Errors when the snapshot is damaged but needed, because entries are missing between the
     /// state (`applied`) and the log (after `purged`, up to `last`).
-    pub fn check_recoverable(
+    pub(crate) fn check_recoverable(
         &self,
         applied: Option<LogIdOf>,
         last: Option<LogIdOf>,
@@ -233,19 +233,19 @@ impl SnapshotStore {
 
     /// Marks the current snapshot as older than the log: its receiver could not continue with the
     /// log.
-    pub fn mark_outdated(&self) {
+    pub(crate) fn mark_outdated(&self) {
         let mut status = self.status();
         status.current = None;
         status.damage = Some("the snapshot is older than the log".into());
     }
 
     /// Records that Raft runs.
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         self.running.store(true, Ordering::Release);
     }
 
     /// The last entry in the current snapshot.
-    pub fn covered(&self) -> Option<LogIdOf> {
+    pub(crate) fn covered(&self) -> Option<LogIdOf> {
         self.status()
             .current
             .as_ref()
@@ -254,7 +254,7 @@ impl SnapshotStore {
 
     /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full
     /// disk, the current one stays. Blocks.
-    pub fn build(&self) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
+    pub(crate) fn build(&self) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
         let is_closed = self.building.lock();
         if *is_closed {
             return Err(io::Error::other("Raft has stopped"));
@@ -302,7 +302,7 @@ impl SnapshotStore {
     }
 
     /// Waits for a running build, and prevents further ones. Blocks.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         *self.building.lock() = true;
     }
 
@@ -320,23 +320,20 @@ impl SnapshotStore {
         self.kv.sync().map_err(io::Error::other)?;
         debug!(snapshot_step = "the state is synced");
 
-        let level = StateReader::new(KvTables(self.kv.clone()))
-            .level()
-            .map_err(io::Error::other)?;
-        let meta = format::write(&*self.kv, level, path, &|| self.check_free_space(0))?;
+        let meta = format::write(&*self.kv, path, &|| self.check_free_space(0))?;
         let content = open(path)?;
         self.replace_current(path, &meta)?;
         Ok((meta, content))
     }
 
     /// The size of the current snapshot's file; 0 without one.
-    pub fn current_bytes(&self) -> u64 {
+    pub(crate) fn current_bytes(&self) -> u64 {
         fs::metadata(self.folder.join(CURRENT)).map_or(0, |found| found.len())
     }
 
     /// Fails if writing `needed` bytes would leave too little disk space for the log. A failed
     /// write to the log stops Raft on this master, whereas a snapshot can wait.
-    pub fn check_free_space(&self, needed: u64) -> io::Result<()> {
+    pub(crate) fn check_free_space(&self, needed: u64) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.folder)?;
         let total = disk.f_blocks.saturating_mul(disk.f_frsize);
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -357,7 +354,7 @@ impl SnapshotStore {
     }
 
     /// Replaces the current snapshot durably by a complete file, unless that is not newer.
-    pub fn replace_current(&self, from: &Path, meta: &SnapshotMetaOf) -> io::Result<()> {
+    pub(crate) fn replace_current(&self, from: &Path, meta: &SnapshotMetaOf) -> io::Result<()> {
         debug!(snapshot_step = "the file is complete");
         let _file = self.file.lock();
         if self
@@ -381,7 +378,7 @@ impl SnapshotStore {
 
     /// Copies the snapshot of another state; returns the file and the batch that replaces the
     /// state. Blocks.
-    pub fn copy(&self, content: Option<&SnapshotContent>) -> io::Result<(PathBuf, Batch)> {
+    pub(crate) fn copy(&self, content: Option<&SnapshotContent>) -> io::Result<(PathBuf, Batch)> {
         let content = content.ok_or_else(|| format::damaged("there is no file"))?;
         let path = self.folder.join(format!("copied-{:016x}", random::u64()));
         io::copy(&mut &*content.file, &mut File::create(&path)?)?;
@@ -390,7 +387,7 @@ impl SnapshotStore {
     }
 
     /// The snapshot to send: one in transfer, or the current one if it is usable. Blocks.
-    pub fn current(&self) -> Option<(SnapshotMetaOf, SnapshotContent)> {
+    pub(crate) fn current(&self) -> Option<(SnapshotMetaOf, SnapshotContent)> {
         let _file = self.file.lock();
         let mut status = self.status();
         if let Some(outgoing) = status.outgoing() {
@@ -409,12 +406,12 @@ impl SnapshotStore {
     }
 
     /// Whether Raft runs.
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.running.load(Ordering::Acquire)
     }
 
     /// Marks a snapshot that was found damaged during its transfer, so that it is not sent again.
-    pub fn mark_damaged(&self, meta: &SnapshotMetaOf, error: &io::Error) {
+    pub(crate) fn mark_damaged(&self, meta: &SnapshotMetaOf, error: &io::Error) {
         let mut status = self.status();
         let damage = describe_damage(error);
         let file = self.folder.join(CURRENT);
@@ -433,7 +430,7 @@ impl SnapshotStore {
 
     /// Builds a snapshot if there is no usable one; returns the error message of the interrupted
     /// transfer. Blocks.
-    pub fn repair(&self) -> String {
+    pub(crate) fn repair(&self) -> String {
         {
             let status = self.status();
             if status.current.is_some() {
@@ -455,7 +452,7 @@ impl SnapshotStore {
     }
 
     /// Whether to build a snapshot although openraft does not request it.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         let status = self.status();
         match &status.postponed {
             Some(postponed) => postponed.retry_at <= time::now(),
@@ -464,7 +461,7 @@ impl SnapshotStore {
     }
 
     /// Why the last build failed, until one succeeds.
-    pub fn postponed(&self) -> Option<String> {
+    pub(crate) fn postponed(&self) -> Option<String> {
         let status = self.status();
         let postponed = status.postponed.as_ref()?;
         Some(format!(
@@ -475,7 +472,12 @@ impl SnapshotStore {
     }
 
     /// Records the start of a transfer to a master.
-    pub fn transfer_started(&self, to: u64, meta: &SnapshotMetaOf, content: &SnapshotContent) {
+    pub(crate) fn transfer_started(
+        &self,
+        to: u64,
+        meta: &SnapshotMetaOf,
+        content: &SnapshotContent,
+    ) {
         let mut status = self.status();
         let outgoing = status.outgoing.get_or_insert_with(|| Outgoing {
             meta: meta.clone(),
@@ -489,14 +491,14 @@ impl SnapshotStore {
     }
 
     /// Records progress of a transfer.
-    pub fn sent_chunk(&self) {
+    pub(crate) fn sent_chunk(&self) {
         if let Some(outgoing) = &mut self.status().outgoing {
             outgoing.last_progress = time::now();
         }
     }
 
     /// Records the end of a transfer to a master.
-    pub fn transfer_finished(&self, to: u64, meta: &SnapshotMetaOf) {
+    pub(crate) fn transfer_finished(&self, to: u64, meta: &SnapshotMetaOf) {
         let mut status = self.status();
         status.delivered = Some((index(meta), time::now() + RECEIVER_LOG_TTL));
         if let Some(outgoing) = &mut status.outgoing {
@@ -508,7 +510,7 @@ impl SnapshotStore {
     }
 
     /// The last entry of the oldest snapshot in transfer, after which its receivers need the log.
-    pub fn oldest_needed(&self) -> Option<u64> {
+    pub(crate) fn oldest_needed(&self) -> Option<u64> {
         let mut status = self.status();
         let outgoing = status.outgoing().map(|outgoing| index(&outgoing.meta));
         let delivered = status
@@ -520,7 +522,7 @@ impl SnapshotStore {
 
     /// Ends the transfers of snapshots and of entries whose receivers could not continue with the
     /// log after `upto`.
-    pub fn log_purged(&self, upto: u64) {
+    pub(crate) fn log_purged(&self, upto: u64) {
         self.purging.store(upto, Ordering::Relaxed);
         let mut status = self.status();
         status.outgoing = status
@@ -531,7 +533,7 @@ impl SnapshotStore {
 
     /// Logs why a snapshot of another master is refused, once for each reason; `None` after one was
     /// accepted.
-    pub fn report_refusal(&self, refusal: Option<&str>) {
+    pub(crate) fn report_refusal(&self, refusal: Option<&str>) {
         let mut status = self.status();
         if let Some(reason) = refusal
             && status.refused.as_deref() != refusal
@@ -558,8 +560,9 @@ fn open(path: &Path) -> io::Result<SnapshotContent> {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_store::kv::MemoryKv;
+
     use super::*;
-    use crate::store::kv::MemoryKv;
 
     #[test]
     fn an_abandoned_transfer_needs_no_log_in_the_end() {

@@ -5,16 +5,15 @@ use std::{collections::BTreeMap, fs, io, path::Path};
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::cbor;
+use ipfs_kit_store::{Batch, Durability, Kv, kv::MemoryKv};
+
 use crate::{
-    base::cbor,
-    cluster::{
-        raft::{
-            state_machine::{APPLIED, Applied, RAFT_TABLE},
-            types::{CommittedLeaderId, LogIdOf, MasterNode, SnapshotMetaOf, StoredMembershipOf},
-        },
-        state::STATE_TABLES,
+    raft::{
+        state_machine::{APPLIED, Applied, RAFT_TABLE},
+        types::{CommittedLeaderId, LogIdOf, MasterNode, SnapshotMetaOf, StoredMembershipOf},
     },
-    store::{Batch, Durability, Kv, kv::MemoryKv},
+    state::STATE_TABLES,
 };
 
 use super::format::{self, Format, TABLES_1};

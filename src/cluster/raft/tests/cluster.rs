@@ -6,17 +6,16 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::mpsc, time::timeout};
 
+use ipfs_kit_base::{random, time};
+
 use super::{
     masters::{Masters, found},
     *,
 };
 use crate::{
-    base::{random, time},
-    cluster::{
-        model::TaskSpec,
-        raft::ProposeError,
-        state::{Command, Reply, Request},
-    },
+    model::TaskSpec,
+    raft::ProposeError,
+    state::{Command, Reply, Request},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -221,7 +220,7 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
     );
     assert_eq!(
         events.recv().await.unwrap().1,
-        crate::cluster::state::Event::Reloaded
+        crate::state::Event::Reloaded
     );
 
     masters.raft(1).promote(vec![node(2)]).await.unwrap();

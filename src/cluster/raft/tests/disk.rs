@@ -6,21 +6,20 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
 };
 
+use ipfs_kit_base::Kind;
+use ipfs_kit_store::{Batch, Durability};
+
 use super::*;
 use crate::{
-    base::Kind,
-    cluster::{
-        raft::{
-            ProposeError,
-            log::LogStore,
-            types::{CommittedLeaderId, EntryOf, LoggedEntry},
-        },
-        state::{
-            Command, FEATURE_LEVEL, Request,
-            records::{META, META_KEY},
-        },
+    raft::{
+        ProposeError,
+        log::LogStore,
+        types::{CommittedLeaderId, EntryOf, LoggedEntry},
     },
-    store::{Batch, Durability},
+    state::{
+        Command, FEATURE_LEVEL, Request,
+        records::{META, META_KEY},
+    },
 };
 
 async fn one(dir: &Path, n: u8) -> Result<(Raft, Tasks), ClusterError> {

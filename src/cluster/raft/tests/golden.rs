@@ -15,19 +15,18 @@ use openraft::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
+use ipfs_kit_base::cbor;
+
 use super::*;
-use crate::{
-    base::cbor,
-    cluster::raft::{
-        snapshot_messages::SnapshotHead,
-        state_machine::Applied,
-        stored::{self, Stored},
-        types::{
-            CommittedLeaderId, EntryOf, LogIdOf, MasterNode, MembershipOf, SnapshotMetaOf,
-            TypeConfig, VoteOf, decode_entry, encode_entry,
-        },
-        wire::{AppendRequest, RaftRequest, RaftResponse},
+use crate::raft::{
+    snapshot_messages::SnapshotHead,
+    state_machine::Applied,
+    stored::{self, Stored},
+    types::{
+        CommittedLeaderId, EntryOf, LogIdOf, MasterNode, MembershipOf, SnapshotMetaOf, TypeConfig,
+        VoteOf, decode_entry, encode_entry,
     },
+    wire::{AppendRequest, RaftRequest, RaftResponse},
 };
 
 /// The lines of `golden.txt`: a name and bytes in hex.

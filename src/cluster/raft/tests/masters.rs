@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::{test_network::TestNetwork, *};
-use crate::cluster::{
+use crate::{
     raft::{ProposeError, RaftStatus},
     state::{Command, Reply, Request},
 };
@@ -25,11 +25,11 @@ pub(super) struct Masters {
 }
 
 impl Masters {
-    pub async fn new(count: u8, snapshots: SnapshotPolicy) -> Self {
+    pub(super) async fn new(count: u8, snapshots: SnapshotPolicy) -> Self {
         Masters::timed(count, snapshots, Timing::LAN).await
     }
 
-    pub async fn timed(count: u8, snapshots: SnapshotPolicy, timing: Timing) -> Self {
+    pub(super) async fn timed(count: u8, snapshots: SnapshotPolicy, timing: Timing) -> Self {
         let mut masters = Masters {
             network: TestNetwork::default(),
             nodes: BTreeMap::new(),
@@ -78,7 +78,7 @@ impl Masters {
         }
     }
 
-    pub async fn add(&mut self, n: u8) {
+    pub(super) async fn add(&mut self, n: u8) {
         self.nodes.insert(
             n,
             Node {
@@ -89,7 +89,7 @@ impl Masters {
         self.start(n).await;
     }
 
-    pub async fn start(&mut self, n: u8) {
+    pub(super) async fn start(&mut self, n: u8) {
         let tasks = Tasks::new();
         let node = self.nodes.get_mut(&n).unwrap();
         let raft = start(
@@ -105,17 +105,17 @@ impl Masters {
         node.running = Some((raft, tasks));
     }
 
-    pub async fn stop(&mut self, n: u8) {
+    pub(super) async fn stop(&mut self, n: u8) {
         let (raft, tasks) = self.nodes.get_mut(&n).unwrap().running.take().unwrap();
         assert!(tasks.shutdown(PATIENCE).await, "node {n} did not stop");
         drop(raft);
     }
 
-    pub fn raft(&self, n: u8) -> &Raft {
+    pub(super) fn raft(&self, n: u8) -> &Raft {
         &self.nodes[&n].running.as_ref().unwrap().0
     }
 
-    pub fn running(&self) -> Vec<u8> {
+    pub(super) fn running(&self) -> Vec<u8> {
         self.nodes
             .iter()
             .filter(|(_, node)| node.running.is_some())
@@ -123,7 +123,7 @@ impl Masters {
             .collect()
     }
 
-    pub async fn until(&self, n: u8, is: impl FnMut(&RaftStatus) -> bool) -> RaftStatus {
+    pub(super) async fn until(&self, n: u8, is: impl FnMut(&RaftStatus) -> bool) -> RaftStatus {
         let mut status = self.raft(n).watch();
         let found = timeout(PATIENCE, status.wait_for(is))
             .await
@@ -132,7 +132,7 @@ impl Masters {
     }
 
     /// Waits until one of `among` is a leader with a majority.
-    pub async fn leader(&self, among: &[u8]) -> u8 {
+    pub(super) async fn leader(&self, among: &[u8]) -> u8 {
         let watches = among.iter().map(|n| self.raft(*n).watch());
         let mut watches: Vec<_> = watches.collect();
 
@@ -167,7 +167,12 @@ impl Masters {
         })
     }
 
-    pub async fn write_at(&self, n: u8, key: &str, value: &str) -> Result<u64, ProposeError> {
+    pub(super) async fn write_at(
+        &self,
+        n: u8,
+        key: &str,
+        value: &str,
+    ) -> Result<u64, ProposeError> {
         let command = Command::SetSetting {
             key: key.into(),
             value: value.into(),
@@ -186,7 +191,7 @@ impl Masters {
 
     /// Writes through the leader and retries when it changes, which may happen at any time on a
     /// busy machine.
-    pub async fn write(&self, key: &str, value: &str) -> u64 {
+    pub(super) async fn write(&self, key: &str, value: &str) -> u64 {
         let writing = async {
             loop {
                 let leader = self.leader(&self.running()).await;
@@ -207,7 +212,7 @@ impl Masters {
     }
 
     /// Waits until all running masters have applied what the leader has, and compares their states.
-    pub async fn agree(&self) {
+    pub(super) async fn agree(&self) {
         let running = self.running();
         let leader = self.leader(&running).await;
         // The entries that it has applied may not be in its status yet.
@@ -223,7 +228,7 @@ impl Masters {
         assert_eq!(hashes.len(), 1, "the states differ");
     }
 
-    pub async fn end(mut self) {
+    pub(super) async fn end(mut self) {
         for n in self.running() {
             self.stop(n).await;
         }
@@ -232,7 +237,7 @@ impl Masters {
 
 /// The founding command, which settings need; repeating it is harmless.
 pub(super) fn found() -> Command {
-    let founder = crate::cluster::model::MemberInfo {
+    let founder = crate::model::MemberInfo {
         peer: peer(1),
         storage_id: [1; 16],
         role: Role::Master,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{masters::Masters, *};
-use crate::cluster::raft::ProposeError;
+use crate::raft::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_change_that_stopped_halfway_outlives_its_leader_and_is_completed_by_the_next() {

@@ -19,18 +19,19 @@ mod test_network;
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use openraft::{EntryPayload, Membership, async_runtime::WatchReceiver};
+use openraft::{EntryPayload, Membership};
+
+use ipfs_kit_base::{Keypair, NodeId, PeerId, Role, Tasks};
+use ipfs_kit_store::{
+    Wal,
+    kv::{RedbKv, WriteBehind},
+};
 
 use super::{
     CertifiedMasters, Raft, SnapshotPolicy, Timing,
     start::{RaftFiles, StartOptions, start_on},
 };
-use crate::base::{Keypair, NodeId, PeerId, Role, Tasks};
-use crate::cluster::model::{ClusterError, ClusterKey, MasterInfo, Subject};
-use crate::store::{
-    Wal,
-    kv::{RedbKv, WriteBehind},
-};
+use crate::model::{ClusterError, ClusterKey, MasterInfo, Subject};
 
 /// Time limit of every wait.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -110,31 +111,4 @@ async fn start(
         authorise: Arc::new(masters(9, n)),
     };
     start_on(disk_at(dir, [n; 16]), settings, tasks).await
-}
-
-impl Raft {
-    /// Starts a change of the voters and stops it halfway: commits the joint membership, but does
-    /// not propose the one with `voters` alone.
-    pub(crate) async fn change_halfway(&self, voters: impl IntoIterator<Item = NodeId>) {
-        let known = self
-            .inner
-            .raft
-            .metrics()
-            .borrow_watched()
-            .membership_config
-            .membership()
-            .clone();
-        let mut configs = known.get_joint_config().clone();
-        configs.push(voters.into_iter().map(|node| node.0).collect());
-        let nodes: BTreeMap<_, _> = known
-            .nodes()
-            .map(|(id, node)| (*id, node.clone()))
-            .collect();
-        let joint = Membership::new(configs, nodes).unwrap();
-        self.inner
-            .raft
-            .append_membership(joint, EntryPayload::Blank, [])
-            .await
-            .unwrap();
-    }
 }

@@ -13,16 +13,17 @@ use openraft::{
 use tokio::{io, sync::mpsc, time::timeout};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
+use ipfs_kit_base::{frame, time};
+
 use super::*;
 use crate::{
-    base::{frame, time},
-    cluster::raft::{
+    raft::{
         link::{BoxDuplex, InboundStream, Link, StreamKind},
         network::NetworkFactory,
         types::{EntryOf, LoggedEntry, MasterNode, TypeConfig, VoteOf},
         wire::{Hello, MAX_FRAME_BYTES, PIPELINE, RaftRequest, RaftResponse},
     },
-    cluster::state::{Command, Request},
+    state::{Command, Request},
 };
 
 /// A link whose streams the test answers.

@@ -5,18 +5,17 @@ use std::process::Command;
 
 use openraft::EntryPayload;
 
+use ipfs_kit_store::{Repo, StoreOptions};
+
 use super::*;
 use crate::{
-    cluster::{
-        raft::{
-            check_snapshot,
-            state_machine::{APPLIED, Applied, RAFT_TABLE},
-            stored::{self, Stored},
-            types::{LogIdOf, VoteOf, decode_entry, encode_entry},
-        },
-        state::{Entry, KvTables, STATE_TABLES, StateReader, records::reencode},
+    raft::{
+        check_snapshot,
+        state_machine::{APPLIED, Applied, RAFT_TABLE},
+        stored::{self, Stored},
+        types::{LogIdOf, VoteOf, decode_entry, encode_entry},
     },
-    store::{Repo, StoreOptions},
+    state::{Entry, KvTables, STATE_TABLES, StateReader, records::reencode},
 };
 
 fn same_bytes<T: Stored>(bytes: &[u8]) -> T {

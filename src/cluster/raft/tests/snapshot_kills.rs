@@ -18,7 +18,7 @@ use super::{
 };
 
 const NAME: &str =
-    "cluster::raft::tests::snapshot_kills::masters_killed_at_each_step_of_a_snapshot_lose_nothing";
+    "raft::tests::snapshot_kills::masters_killed_at_each_step_of_a_snapshot_lose_nothing";
 const STEP: &str = "IPFS_KIT_TEST_KILL_AT";
 
 /// Counts the log events with a `snapshot_step` down to the kill.

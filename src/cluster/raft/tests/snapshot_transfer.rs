@@ -15,21 +15,20 @@ use tokio::{
 };
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
+use ipfs_kit_base::cbor;
+
 use super::{
     snapshots::{fill, until},
     test_network::{TestLink, TestNetwork},
     *,
 };
 use crate::{
-    base::cbor,
-    cluster::{
-        raft::{
-            link::{BoxDuplex, InboundStream, Link, StreamKind},
-            snapshot_messages::{SnapshotOffer, SnapshotReply},
-            types::{LogIdOf, VoteOf},
-        },
-        state::{Command, Request},
+    raft::{
+        link::{BoxDuplex, InboundStream, Link, StreamKind},
+        snapshot_messages::{SnapshotOffer, SnapshotReply},
+        types::{LogIdOf, VoteOf},
     },
+    state::{Command, Request},
 };
 
 /// A network that supports resumable snapshots and breaks once.

@@ -6,19 +6,18 @@ use futures::AsyncReadExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio::{sync::watch, time::timeout};
 
+use ipfs_kit_base::{frame, random, time};
+use ipfs_kit_store::{Batch, Durability, Kv, StoreError, kv::KvPair};
+
 use super::{test_network::TestNetwork, *};
 use crate::{
-    base::{frame, random, time},
-    cluster::{
-        model::{MemberInfo, TaskSpec},
-        raft::{
-            link::{Link, StreamKind},
-            snapshot_messages::{CHUNK_BYTES, SnapshotChunk, SnapshotHead},
-            wire::{Hello, MAX_FRAME_BYTES, RaftResponse},
-        },
-        state::{Command, Reply, Request},
+    model::{MemberInfo, TaskSpec},
+    raft::{
+        link::{Link, StreamKind},
+        snapshot_messages::{CHUNK_BYTES, SnapshotChunk, SnapshotHead},
+        wire::{Hello, MAX_FRAME_BYTES, RaftResponse},
     },
-    store::{Batch, Durability, Kv, StoreError, kv::KvPair},
+    state::{Command, Reply, Request},
 };
 
 /// No automatic snapshots, and almost no log behind one.

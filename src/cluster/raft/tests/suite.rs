@@ -7,7 +7,7 @@ use openraft::{
 use tempfile::TempDir;
 use tokio::sync::broadcast;
 
-use crate::cluster::raft::{
+use crate::raft::{
     log::LogStore, start::RaftFiles, state_machine::StateMachine, types::TypeConfig,
 };
 

@@ -14,12 +14,11 @@ use tokio::{
 };
 use tokio_util::{compat::TokioAsyncReadCompatExt, sync::CancellationToken};
 
+use ipfs_kit_base::{PeerId, Tasks};
+
 use crate::{
-    base::{PeerId, Tasks},
-    cluster::{
-        model::MasterInfo,
-        raft::link::{BoxDuplex, InboundStream, Link, StreamKind},
-    },
+    model::MasterInfo,
+    raft::link::{BoxDuplex, InboundStream, Link, StreamKind},
 };
 
 /// The network of a test. Clones share it.
@@ -47,7 +46,7 @@ impl TestNetwork {
         self.inner.lock()
     }
 
-    pub fn link(&self, me: PeerId) -> TestLink {
+    pub(super) fn link(&self, me: PeerId) -> TestLink {
         TestLink {
             network: self.clone(),
             me,
@@ -55,13 +54,13 @@ impl TestNetwork {
     }
 
     /// Partitions `side` from `others`; streams between them break.
-    pub fn partition(&self, side: &[PeerId], others: &[PeerId]) {
+    pub(super) fn partition(&self, side: &[PeerId], others: &[PeerId]) {
         self.cut(side, others);
         self.cut(others, side);
     }
 
     /// Breaks the streams that `from` has opened to `to`, and lets it open no more.
-    pub fn cut(&self, from: &[PeerId], to: &[PeerId]) {
+    pub(super) fn cut(&self, from: &[PeerId], to: &[PeerId]) {
         let mut inner = self.inner();
         for a in from {
             inner.partitioned.extend(to.iter().map(|b| (*a, *b)));
@@ -79,17 +78,17 @@ impl TestNetwork {
     }
 
     /// Slows the streams that are opened to `peer` from now on.
-    pub fn slow_down(&self, peer: PeerId) {
+    pub(super) fn slow_down(&self, peer: PeerId) {
         self.inner().slow.insert(peer);
     }
 
     /// Ends all partitions.
-    pub fn heal(&self) {
+    pub(super) fn heal(&self) {
         self.inner().partitioned.clear();
     }
 
     /// Waits until `peer` was refused `count` more streams.
-    pub async fn refused(&self, peer: PeerId, count: usize) {
+    pub(super) async fn refused(&self, peer: PeerId, count: usize) {
         let now = || self.inner().refused.get(&peer).copied().unwrap_or_default();
         let enough = now() + count;
         loop {
@@ -102,7 +101,7 @@ impl TestNetwork {
     }
 
     /// Streams opened for snapshots so far.
-    pub fn snapshots(&self) -> usize {
+    pub(super) fn snapshots(&self) -> usize {
         self.inner().snapshots
     }
 }

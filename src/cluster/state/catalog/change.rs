@@ -5,19 +5,18 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Entry, EntryId, Progress, index};
-use crate::base::{Cid, Kind, PeerId};
-use crate::cluster::state::{
-    FORGET_BATCH, HOLDS_LEVEL, Overlay, ROWS_LEVEL, StateError, group::Pool, records::META,
-};
-use crate::dag::parts::Part;
+use ipfs_kit_base::{Cid, Kind, PeerId, dag::parts::Part};
+
+use super::{Catalog, Entry, EntryId, PinEdit, Progress, SeenPin, index};
+use crate::state::{FORGET_BATCH, Overlay, StateError, group::Pool, records::META};
 
 /// A command that changes the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Change {
     /// Adds entries. An existing entry keeps its name and labels unless they are given; empty ones
-    /// are removed. With a `pool`, the entries get its numbers of copies.
+    /// are removed. With a `pool`, the entries get its numbers of copies. An entry whose key names
+    /// an author loses neither time nor copies.
     Put {
         entries: Vec<Entry>,
         pool: Option<Pool>,
@@ -74,31 +73,19 @@ pub enum Change {
     /// Drops the whole copies of spread roots. A root is skipped unless its newest record still has
     /// the given log index.
     DropWhole(Vec<(Cid, u64)>),
-}
-
-impl Change {
-    /// The lowest feature level at which every master can decode this change.
-    pub fn level(&self) -> u32 {
-        let has_new_fields = |entry: &Entry| entry.pool.is_some() || !entry.replaced.is_empty();
-        match self {
-            Change::Unpin { .. } | Change::Derive(_) | Change::Update { name: Some(_), .. } => {
-                HOLDS_LEVEL
-            }
-            Change::Spread { .. } | Change::DropWhole(_) => HOLDS_LEVEL,
-            Change::Put { entries, .. } if entries.iter().any(has_new_fields) => HOLDS_LEVEL,
-            Change::Request { entry, .. } if has_new_fields(entry) => HOLDS_LEVEL,
-            _ => ROWS_LEVEL,
-        }
-    }
+    /// Removes exactly these pins, unless one of them has changed. Those that are gone are ignored.
+    Withdraw(Vec<SeenPin>),
+    /// Gives a pin other details or another root, unless it has changed.
+    Edit(Box<PinEdit>),
 }
 
 /// Whether a change is accepted; the error has the kind and message of the refusal.
-pub type Verdict = Result<(), (Kind, String)>;
+pub(crate) type Verdict = Result<(), (Kind, String)>;
 
 /// Applies changes to the entries of a catalog and their indexes.
 pub struct Writer<'v, 'o> {
-    pub(super) view: &'v mut Overlay<'o>,
-    pub(super) now_ms: u64,
+    pub(in crate::state) view: &'v mut Overlay<'o>,
+    pub(in crate::state) now_ms: u64,
     /// The roots that have lost an entry. Other entries may still keep them.
     pub released: BTreeSet<Cid>,
 }
@@ -112,7 +99,7 @@ impl<'v, 'o> Writer<'v, 'o> {
         }
     }
 
-    pub(super) fn catalog(&self) -> Catalog<'_> {
+    pub(in crate::state) fn catalog(&self) -> Catalog<'_> {
         Catalog(&*self.view)
     }
 
@@ -132,6 +119,8 @@ impl<'v, 'o> Writer<'v, 'o> {
             } => {
                 return self.request(entry, replaces.as_deref(), *max_pins);
             }
+            Change::Edit(edit) => return self.edit(edit),
+            Change::Withdraw(pins) => self.withdraw_all(pins)?,
             Change::Remove(ids) => self.unpin(ids, None)?,
             Change::Unpin { owner, cids, name } => {
                 let ids: Vec<EntryId> = cids.iter().map(|cid| EntryId::new(owner, cid)).collect();
@@ -167,7 +156,7 @@ impl<'v, 'o> Writer<'v, 'o> {
         }
     }
 
-    pub(super) fn insert(&mut self, entry: &Entry) -> Result<(), StateError> {
+    pub(in crate::state) fn insert(&mut self, entry: &Entry) -> Result<(), StateError> {
         self.remove(&entry.id)?;
 
         for (key, value) in index::rows(entry) {
@@ -177,7 +166,7 @@ impl<'v, 'o> Writer<'v, 'o> {
         self.account_for(entry, u64::saturating_add)
     }
 
-    pub(super) fn remove(&mut self, id: &EntryId) -> Result<(), StateError> {
+    pub(in crate::state) fn remove(&mut self, id: &EntryId) -> Result<(), StateError> {
         let Some(entry) = self.catalog().get(id)? else {
             return Ok(());
         };

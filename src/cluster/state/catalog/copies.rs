@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ipfs_kit_base::{Cid, cid};
+
 use super::{Catalog, Entry, RequestState, Writer, index};
-use crate::base::{Cid, cid};
-use crate::cluster::state::{
+use crate::state::{
     StateError, StateReader,
     group::{Copies, Group, Pool},
     pins::cid_prefix,
@@ -92,7 +93,7 @@ impl Catalog<'_> {
             .collect())
     }
 
-    /// The pools of a root's holds; none if they are all of feature level 5.
+    /// The pools of a root's holds; none before they are assigned.
     fn pools_of_root(self, root: &Cid) -> Result<Vec<Pool>, StateError> {
         let mut from = root_prefix(root);
         let end = index::end_of(&from);
@@ -158,7 +159,11 @@ impl Catalog<'_> {
 impl Writer<'_, '_> {
     /// Assigns `pool` to the holds of a root, unless they have pools already. Either all holds of a
     /// root have a pool, or none has.
-    pub(super) fn assign_pool(&mut self, root: &Cid, pool: Pool) -> Result<(), StateError> {
+    pub(in crate::state) fn assign_pool(
+        &mut self,
+        root: &Cid,
+        pool: Pool,
+    ) -> Result<(), StateError> {
         if !self.catalog().pools_of_root(root)?.is_empty() {
             return Ok(());
         }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::Cid;
+
 use super::{PinRequest, RequestState};
-use crate::base::Cid;
-use crate::cluster::state::group::Pool;
+use crate::state::group::Pool;
 
 /// The owner of the pins that users add without naming one.
 pub const USER: &str = "";
@@ -28,7 +29,8 @@ const MAX_LABELS_BYTES: usize = 4_096;
 
 pub type Labels = BTreeMap<String, String>;
 
-/// Identifies an entry by its owner and a key: a CID, a followed path or the id of a request.
+/// Identifies an entry by its owner and a key: the id of a request, or a CID or a followed path,
+/// after which a user's pin names its author.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     pub owner: String,
@@ -57,15 +59,15 @@ pub struct Entry {
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// The hold's numbers of copies. An entry from feature level 5 has none, and gets those of its
-    /// root before that root's holds change.
+    /// The hold's numbers of copies. A plain pin and an unconverted entry have none, and get those
+    /// of their root before its holds change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Pool>,
     /// The holds that this one replaces, oldest first. They keep their roots until `cid` is fully
     /// copied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Entry>,
-    /// The root before an update. Feature level 5 uses it in place of `replaced`.
+    /// In an unconverted entry, the root before an update; see `upgrade`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Cid>,
     /// The newest IPNS record of a followed name.
@@ -116,7 +118,7 @@ impl Entry {
     }
 
     /// All roots that the entry keeps, oldest first.
-    pub(super) fn roots(&self) -> impl Iterator<Item = Cid> {
+    pub(in crate::state) fn roots(&self) -> impl Iterator<Item = Cid> {
         self.replaced_roots()
             .chain([self.cid])
             .filter(|_| !self.is_request_in(RequestState::Failed))

@@ -3,9 +3,10 @@
 //! All rows are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and
 //! the entry's key.
 
+use ipfs_kit_base::{Cid, OrderBy};
+
 use super::{Entry, EntryId, Owner, USER, copies, requests};
-use crate::base::{Cid, OrderBy};
-use crate::cluster::state::{
+use crate::state::{
     Row, StateError, StateRead, StateReader,
     pins::cid_prefix,
     reader::get,

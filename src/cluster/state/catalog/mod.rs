@@ -4,28 +4,31 @@
 //! Invariants: a CID that an [`Entry`] refers to has a pin record, which is deleted with the last
 //! such entry; a record without any entry is a user's plain pin. A node without a cluster keeps its
 //! pin requests in a catalog of its own, without records. A change alters only its own hold, and
-//! the record is derived from all holds ([`copies`]). Start with `entry.rs`, then `change.rs`.
+//! the record is derived from all holds ([`copies`]). Start with `entry.rs`, then `change.rs`;
+//! `authors.rs` has the rules for the pins of users.
 
-mod change;
+mod authors;
+pub(super) mod change;
 mod copies;
 mod entry;
 mod index;
-mod level5;
 mod owner;
 mod pins;
 mod query;
-mod records;
+pub(super) mod records;
 mod removed;
-mod replacement;
+pub(super) mod replacement;
 mod requests;
 mod spread;
 
+pub use authors::PIN_AUTHORS_LEVEL;
+pub use authors::{PinEdit, SeenPin};
 pub use change::{Change, Writer};
 pub use entry::{Entry, EntryId, FOLLOWED, Labels, REQUESTS, USER};
 pub use index::Catalog;
 pub use owner::Owner;
 pub use query::Filter;
 pub use removed::RemovedPin;
-pub(crate) use removed::RemovedPins;
+pub use removed::RemovedPins;
 pub use requests::{NameMatch, PinRequest, Progress, RequestPage, RequestQuery, RequestState};
 pub use spread::Spread;

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use ipfs_kit_base::{Cid, cid};
+
 use super::{Entry, FOLLOWED, REQUESTS, USER};
-use crate::base::{Cid, cid};
 
 const BACKUP: &str = "backup:";
 const JOBS: &str = "job:";
@@ -64,7 +65,7 @@ impl Owner {
     }
 
     /// The owner of the holds of the backup with the random number `run`.
-    pub(crate) fn of_backup(run: u64) -> Owner {
+    pub fn of_backup(run: u64) -> Owner {
         Owner::Named(format!("{BACKUP}{run:016x}"))
     }
 
@@ -107,7 +108,7 @@ impl Owner {
 
 impl Entry {
     /// Whether this is the lease of a running push or upload.
-    pub(crate) fn is_upload(&self) -> bool {
+    pub fn is_upload(&self) -> bool {
         let root = self.id.owner.strip_prefix("upload:");
         let is_streamed = root.is_some_and(|root| cid::parse(root).is_ok());
         let is_pushed = matches!(Owner::parse(&self.id.owner), Owner::Versions(_));
@@ -116,7 +117,7 @@ impl Entry {
 
     /// Whether this is the hold of a running backup. Users may choose owners such as
     /// `backup:nightly`, which do not count.
-    pub(crate) fn is_of_backup(&self) -> bool {
+    pub fn is_of_backup(&self) -> bool {
         let digits = self.id.owner.strip_prefix(BACKUP);
         let run = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let is_of_run = run.is_some_and(|run| Owner::of_backup(run).to_string() == self.id.owner);

@@ -1,26 +1,29 @@
 //! Sans-IO: adds and removes pins.
 //!
-//! An owner's first pin of a CID has the CID as its key. If adding a pin under another name would
-//! weaken the first, it becomes an additional pin, whose key also has a hash of its name.
+//! Users' pins have the keys of `authors.rs`. Of other holds, and in earlier releases, an owner's
+//! first pin of a CID has the CID as its key. If adding a pin under another name would weaken the
+//! first, it becomes an additional pin, whose key also has a hash of its name.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::Kind;
+
 use super::{
     Catalog, Entry, EntryId, FOLLOWED, Writer,
+    authors::SEPARATOR,
     change::Verdict,
     copies,
     index::{self, ENTRIES},
 };
-use crate::base::Kind;
-use crate::cluster::state::{
+use crate::state::{
     Overlay, StateError,
     group::{Copies, Pool},
 };
 
 impl Entry {
     /// The entry's name; empty if it has none.
-    pub(super) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.name.as_deref().unwrap_or_default()
     }
 
@@ -72,11 +75,10 @@ impl Catalog<'_> {
         let mut pins = Vec::from_iter(self.get(id)?);
 
         // The keys of followed names are paths, in which a slash means something else.
-        if id.owner != FOLLOWED {
-            let prefix = [&index::key(ENTRIES, id)[..], b"/"].concat();
-            for additional in self.under(&prefix, usize::MAX)? {
-                pins.extend(self.get(&additional)?);
-            }
+        let separator = if id.owner == FOLLOWED { SEPARATOR } else { "/" };
+        let prefix = [&index::key(ENTRIES, id)[..], separator.as_bytes()].concat();
+        for additional in self.under(&prefix, usize::MAX)? {
+            pins.extend(self.get(&additional)?);
         }
 
         pins.retain(|pin| name.is_none_or(|name| name == pin.name()));
@@ -141,7 +143,9 @@ impl Writer<'_, '_> {
         let additional_id = entry.additional_id();
         let first = self.catalog().get(&entry.id)?;
         let additional = self.catalog().get(&additional_id)?;
-        let old = if additional.is_some()
+        let old = if entry.id.is_authored() {
+            first
+        } else if additional.is_some()
             || first
                 .as_ref()
                 .is_some_and(|first| entry.weakens(first, pool, settings))
@@ -155,7 +159,11 @@ impl Writer<'_, '_> {
         if let Some(old) = old {
             new.replace(&old);
             new.created_ms = old.created_ms;
-            new.pool = Some(old.pool_after_adding(pool, settings));
+            if entry.id.is_authored() {
+                new.strengthen(&old, settings);
+            } else {
+                new.pool = Some(old.pool_after_adding(pool, settings));
+            }
             new.name = new.name.or(old.name);
             new.record = new.record.or(old.record);
             new.labels = old.labels.into_iter().chain(new.labels).collect();

@@ -6,7 +6,7 @@ use super::{
     Catalog, Entry, Labels,
     index::{self, BY_EXPIRY, BY_NAME, ENTRIES},
 };
-use crate::cluster::state::{StateError, reader::next_key, records::META};
+use crate::state::{StateError, reader::next_key, records::META};
 
 /// The most index rows that one page reads.
 const MAX_SCANNED: usize = 10_000;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ipfs_kit_base::{Cid, Kind, OrderBy};
+
 use super::{Catalog, Change, Entry, EntryId, FOLLOWED, USER, Writer, spread};
-use crate::base::{Cid, Kind, OrderBy};
-use crate::cluster::model::PinRecord;
-use crate::cluster::state::{
-    HOLDS_LEVEL, MAX_PINS, PinChange, PinId, Reply, StateError, StateRead, StateReader,
+use crate::model::PinRecord;
+use crate::state::{
+    MAX_PINS, PinChange, PinId, Reply, StateError, StateRead, StateReader,
     apply::EntryContext,
     group::{Group, Pool},
     pins::pin_limit_reached,
@@ -16,7 +17,7 @@ use crate::cluster::state::{
 
 impl<R: StateRead> StateReader<R> {
     /// The cluster's pins of a CID, the newest last; results of tasks are not among them.
-    pub(crate) fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+    pub fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         let mut pins = Vec::new();
         for id in self
             .pin_ids_of(cid)?
@@ -33,7 +34,7 @@ impl<R: StateRead> StateReader<R> {
 
 /// Whether a pin record belongs to the catalog. Task results do not: their ids are not derived from
 /// their CIDs.
-pub(super) fn is_catalogued(id: &PinId, cid: &Cid) -> bool {
+pub(in crate::state) fn is_catalogued(id: &PinId, cid: &Cid) -> bool {
     Group::of(id).pool.pin_id(cid) == *id
 }
 
@@ -43,8 +44,22 @@ fn added_roots(change: &Change) -> BTreeSet<Cid> {
         Change::Put { entries, .. } => entries.iter().map(|entry| entry.cid).collect(),
         Change::Update { to, .. } | Change::Follow { to, .. } => [*to].into(),
         Change::Request { entry, .. } => [entry.cid].into(),
+        Change::Edit(edit) => edit.to.into_iter().collect(),
         _ => BTreeSet::new(),
     }
+}
+
+/// The roots that a change adds without any details, as users do to have missing copies retried.
+fn bare_roots(change: &Change) -> BTreeSet<Cid> {
+    let Change::Put { entries, .. } = change else {
+        return BTreeSet::new();
+    };
+    let is_bare = |entry: &&Entry| {
+        let has_details =
+            entry.name.is_some() || !entry.labels.is_empty() || entry.expires_ms.is_some();
+        entry.id.is_authored() && entry.id.owner == USER && !has_details
+    };
+    entries.iter().filter(is_bare).map(|pin| pin.cid).collect()
 }
 
 impl Entry {
@@ -55,14 +70,22 @@ impl Entry {
             ..Entry::new(USER, pin.cid)
         }
     }
+
+    /// As [`Entry::plain`], with the numbers of copies that the record's id names.
+    pub fn plain_at(id: &PinId, pin: &PinRecord) -> Entry {
+        Entry {
+            pool: Some(Group::of(id).pool),
+            ..Entry::plain(pin)
+        }
+    }
 }
 
 impl EntryContext<'_, '_> {
-    pub(in crate::cluster::state) fn change_catalog(
+    pub(in crate::state) fn change_catalog(
         &mut self,
         change: &Change,
     ) -> Result<Reply, StateError> {
-        if self.level < HOLDS_LEVEL {
+        if self.has_copies_by_cid() {
             return self.change_catalog_at_level_5(change);
         }
 
@@ -94,6 +117,10 @@ impl EntryContext<'_, '_> {
             return Ok(pin_limit_reached());
         }
 
+        if let Err((kind, message)) = StateReader::new(&*self.view).check_revisions(change)? {
+            return Ok(Reply::refused(kind, message));
+        }
+
         // The change has to see every hold of its roots as an entry with numbers of copies.
         roots.extend(self.other_roots(change)?);
         for root in &roots {
@@ -120,9 +147,15 @@ impl EntryContext<'_, '_> {
         }
 
         let settings = Catalog(self.view).default_copies()?;
+        let bare = bare_roots(change);
         for root in &roots {
             if let Some(pool) = Catalog(self.view).pool_to_move_to(root, settings)? {
                 self.put_record(*root, pool)?;
+            } else if bare.contains(root)
+                && let Some((newest, _)) = self.records_of(root)?.pop()
+            {
+                // A new record makes the holders retry missing copies.
+                self.put_record(*root, Group::of(&newest).pool)?;
             }
         }
 
@@ -142,7 +175,7 @@ impl EntryContext<'_, '_> {
                 }
                 Ok(roots)
             }
-            _ => Ok(Vec::new()),
+            _ => Ok(change.seen_pins().iter().map(|pin| pin.cid).collect()),
         }
     }
 
@@ -177,7 +210,7 @@ impl EntryContext<'_, '_> {
 
     /// Applies a change of a user's plain pin if its CID has entries, so that it weakens no hold.
     /// Returns false for a change that concerns one record only.
-    pub(in crate::cluster::state) fn change_plain_pin(
+    pub(in crate::state) fn change_plain_pin(
         &mut self,
         change: &PinChange,
     ) -> Result<bool, StateError> {
@@ -228,7 +261,7 @@ impl EntryContext<'_, '_> {
 
     /// Gives a plain pin an entry, so that it survives the removal of other owners' entries.
     /// Returns the id of the CID's newest record.
-    pub(super) fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
+    pub(in crate::state) fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
         let Some((id, pin)) = self.records_of(cid)?.pop() else {
             return Ok(None);
         };
@@ -239,10 +272,7 @@ impl EntryContext<'_, '_> {
     }
 
     /// Removes the records of those roots that no entry keeps.
-    pub(in crate::cluster::state) fn release(
-        &mut self,
-        roots: BTreeSet<Cid>,
-    ) -> Result<(), StateError> {
+    pub(in crate::state) fn release(&mut self, roots: BTreeSet<Cid>) -> Result<(), StateError> {
         for root in roots {
             if !Catalog(self.view).keeps(&root)? {
                 for (id, pin) in self.records_of(&root)? {
@@ -254,7 +284,10 @@ impl EntryContext<'_, '_> {
         Ok(())
     }
 
-    pub(super) fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+    pub(in crate::state) fn records_of(
+        &self,
+        cid: &Cid,
+    ) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         StateReader::new(&*self.view).records_of(cid)
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{Catalog, Change, Entry, EntryId, Owner};
-use crate::cluster::state::{StateError, UNDO_LEVEL, apply::EntryContext, rows::Table};
+use crate::state::{StateError, apply::EntryContext, rows::Table};
 
 /// How long a removed pin is remembered, in milliseconds.
 const REMEMBERED_MS: u64 = 7 * 86_400_000;
@@ -24,7 +24,7 @@ impl RemovedPin {
 }
 
 /// The last removal of each pin that has not been added since.
-pub(crate) struct RemovedPins;
+pub struct RemovedPins;
 
 impl Table for RemovedPins {
     const NAME: &str = "removed-pins";
@@ -35,18 +35,23 @@ impl Table for RemovedPins {
     }
 }
 
-/// An id may be longer than the key of a row.
-fn key_of(id: &EntryId) -> String {
-    let hash = Sha256::digest([&id.owner, "\0", &id.key].concat());
-    HEXLOWER.encode(&hash[..16])
+impl RemovedPins {
+    /// An id may be longer than the key of a row.
+    pub fn key_for(id: &EntryId) -> String {
+        let hash = Sha256::digest([&id.owner, "\0", &id.key].concat());
+        HEXLOWER.encode(&hash[..16])
+    }
 }
 
-/// Versions, jobs and pin requests are brought back by other means, if at all.
-fn is_users(entry: &Entry) -> bool {
-    match Owner::parse(&entry.id.owner) {
-        Owner::User | Owner::Followed => true,
-        Owner::Named(_) => !entry.is_upload() && !entry.is_of_backup(),
-        _ => false,
+impl Entry {
+    /// Whether this is a pin that users add and remove by hand. Versions, jobs and pin requests are
+    /// brought back by other means, if at all.
+    pub fn is_users(&self) -> bool {
+        match Owner::parse(&self.id.owner) {
+            Owner::User | Owner::Followed => true,
+            Owner::Named(_) => !self.is_upload() && !self.is_of_backup(),
+            _ => false,
+        }
     }
 }
 
@@ -56,10 +61,15 @@ impl EntryContext<'_, '_> {
         let catalog = Catalog(&*self.view);
         let mut pins = Vec::new();
         match change {
-            _ if self.level < UNDO_LEVEL => {}
+            _ if !self.can_undo_removals() => {}
             Change::Remove(ids) => {
                 for id in ids {
                     pins.extend(catalog.pins_at(id, None)?);
+                }
+            }
+            Change::Withdraw(seen) => {
+                for pin in seen {
+                    pins.extend(catalog.get(&pin.id)?);
                 }
             }
             Change::Unpin { owner, cids, name } => {
@@ -70,15 +80,12 @@ impl EntryContext<'_, '_> {
             _ => {}
         }
 
-        pins.retain(is_users);
+        pins.retain(Entry::is_users);
         Ok(pins)
     }
 
-    pub(in crate::cluster::state) fn remember_removed(
-        &mut self,
-        entry: Entry,
-    ) -> Result<(), StateError> {
-        if self.level < UNDO_LEVEL {
+    pub(in crate::state) fn remember_removed(&mut self, entry: Entry) -> Result<(), StateError> {
+        if !self.can_undo_removals() {
             return Ok(());
         }
 
@@ -91,7 +98,7 @@ impl EntryContext<'_, '_> {
             previous: None,
             ..entry
         };
-        let key = key_of(&entry.id);
+        let key = RemovedPins::key_for(&entry.id);
         self.put_row(&RemovedPins::write(
             &key,
             Some(&RemovedPin { entry, removed_ms }),
@@ -99,13 +106,10 @@ impl EntryContext<'_, '_> {
     }
 
     /// Call it when the pin with this id is added.
-    pub(in crate::cluster::state) fn forget_removed(
-        &mut self,
-        id: &EntryId,
-    ) -> Result<(), StateError> {
-        if self.level < UNDO_LEVEL {
+    pub(in crate::state) fn forget_removed(&mut self, id: &EntryId) -> Result<(), StateError> {
+        if !self.can_undo_removals() {
             return Ok(());
         }
-        self.delete_row(&RemovedPins::path(&key_of(id)))
+        self.delete_row(&RemovedPins::path(&RemovedPins::key_for(id)))
     }
 }

@@ -8,16 +8,17 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::{Entry, EntryId, FOLLOWED, Progress, RequestState, Writer, change::Verdict, copies};
-use crate::base::{Cid, Kind};
-use crate::cluster::state::StateError;
+use ipfs_kit_base::{Cid, Kind};
+
+use super::{Entry, EntryId, FOLLOWED, Progress, RequestState, Writer, change::Verdict};
+use crate::state::StateError;
 
 /// The most holds that one replacement carries: the last that is known to be complete, and the
 /// newest ones.
 const MAX_REPLACED: usize = 8;
 
 /// Refuses an update whose old root is not pinned by the owner.
-pub(super) fn no_such_pin(from: Cid) -> Verdict {
+pub(in crate::state) fn no_such_pin(from: Cid) -> Verdict {
     let message = format!(
         "the cluster has no such pin of {from}; run `ipfs-kit cluster pin ls` to list its pins"
     );
@@ -25,7 +26,7 @@ pub(super) fn no_such_pin(from: Cid) -> Verdict {
 }
 
 /// Refuses an update that would overwrite the owner's pin of the new root.
-pub(super) fn already_pinned(to: Cid) -> Verdict {
+pub(in crate::state) fn already_pinned(to: Cid) -> Verdict {
     let message =
         format!("the update would overwrite an existing pin of {to}; remove one of the two pins");
     Err((Kind::Conflict, message))
@@ -41,7 +42,7 @@ impl Entry {
     }
 
     /// Makes this entry carry `old` and the holds that `old` replaces.
-    pub(super) fn replace(&mut self, old: &Entry) {
+    pub(in crate::state) fn replace(&mut self, old: &Entry) {
         self.replaced = old.history();
 
         // A name may move faster than its content is copied, and no command has acknowledged the
@@ -67,7 +68,7 @@ impl Entry {
 }
 
 impl Writer<'_, '_> {
-    pub(super) fn update(
+    pub(in crate::state) fn update(
         &mut self,
         owner: &str,
         from: Cid,
@@ -110,16 +111,7 @@ impl Writer<'_, '_> {
 
         // The owner's bare pin of the new root becomes this pin, and loses neither time nor copies.
         if let Some(existing) = existing {
-            let settings = self.catalog().default_copies()?;
-            new.expires_ms = new
-                .expires_ms
-                .zip(existing.expires_ms)
-                .map(|(one, other)| one.max(other));
-            new.pool = new
-                .pool
-                .into_iter()
-                .chain(existing.pool)
-                .max_by_key(|pool| copies::strength(*pool, settings));
+            new.strengthen(&existing, self.catalog().default_copies()?);
         }
 
         self.remove(&old.id)?;
@@ -199,15 +191,19 @@ impl Writer<'_, '_> {
     /// Reinserts the newest of `holds`, as the replacement of the others.
     fn restore(&mut self, mut holds: Vec<Entry>) -> Result<(), StateError> {
         while let Some(mut hold) = holds.pop() {
-            if hold.request.is_none() {
+            if hold.id.is_authored() {
+                // Its author may have added it again meanwhile.
+                if let Some(mut added) = self.catalog().get(&hold.id)? {
+                    added.strengthen(&hold, self.catalog().default_copies()?);
+                    self.insert(&added)?;
+                    continue;
+                }
+            } else if hold.request.is_none() {
                 // Its owner may have pinned the CID again meanwhile. Under the same name, the later
                 // add counts.
                 let first_id = EntryId::new(&hold.id.owner, hold.cid);
-                if !self
-                    .catalog()
-                    .pins_at(&first_id, Some(hold.name()))?
-                    .is_empty()
-                {
+                let namesakes = self.catalog().pins_at(&first_id, Some(hold.name()))?;
+                if namesakes.iter().any(|pin| !pin.id.is_authored()) {
                     continue;
                 }
                 if self.catalog().get(&hold.id)?.is_some() {

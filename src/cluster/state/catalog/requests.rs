@@ -3,12 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Entry, EntryId, Labels, Writer, change::Verdict, index};
-use crate::base::{
+use ipfs_kit_base::{
     Cid, Kind, Multiaddr, cbor,
     units::{format_size, plural},
 };
-use crate::cluster::state::{
+
+use super::{Catalog, Entry, EntryId, Labels, Writer, change::Verdict, index};
+use crate::state::{
     Row, StateError,
     group::Pool,
     reader::{get, next_key},
@@ -63,7 +64,7 @@ pub struct Progress {
 
 impl PinRequest {
     /// The request in its final state, given the `allowance` in bytes that is left of its quota.
-    pub(super) fn settled(self, progress: &Progress, allowance: u64) -> PinRequest {
+    pub(in crate::state) fn settled(self, progress: &Progress, allowance: u64) -> PinRequest {
         let reason = if progress.bytes > allowance {
             stored_errors::too_large(progress.bytes, allowance)
         } else if progress.is_complete {
@@ -257,7 +258,7 @@ impl Catalog<'_> {
 }
 
 impl Writer<'_, '_> {
-    pub(super) fn request(
+    pub(in crate::state) fn request(
         &mut self,
         entry: &Entry,
         replaces: Option<&str>,
@@ -306,7 +307,7 @@ impl Writer<'_, '_> {
 
     /// Adds a request within its owner's quota. `replace` makes it keep the content of the request
     /// that it replaces.
-    pub(super) fn insert_request(
+    pub(in crate::state) fn insert_request(
         &mut self,
         entry: &Entry,
         replaces: Option<&str>,

@@ -9,17 +9,20 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{
+    Cid, Kind, PeerId, cid,
+    dag::parts::{MAX_PARTS, Part},
+};
+
 use super::{Catalog, Change, Entry, EntryId, Owner, index::end_of};
-use crate::base::{Cid, Kind, PeerId, cid};
-use crate::cluster::model::PinRecord;
-use crate::cluster::state::{
+use crate::model::PinRecord;
+use crate::state::{
     Event, MAX_PINS, PinId, Reply, StateError,
     apply::EntryContext,
     group::{Group, Pool},
     reader::get,
     records::{self, META},
 };
-use crate::dag::parts::{MAX_PARTS, Part};
 
 /// The prefix of each root's [`Spread`]. The root's CID follows, as after the next two prefixes.
 const SPREADS: &[u8] = b"pin/S";
@@ -284,6 +287,10 @@ pub(super) fn touched_whole(change: &Change) -> Option<Cid> {
     let owners: Vec<&String> = match change {
         Change::Put { entries, .. } => entries.iter().map(|entry| &entry.id.owner).collect(),
         Change::Remove(ids) => ids.iter().map(|id| &id.owner).collect(),
+        Change::Withdraw(_) | Change::Edit(_) => {
+            let pins = change.seen_pins().into_iter();
+            pins.map(|pin| &pin.id.owner).collect()
+        }
         Change::Unpin { owner, .. } | Change::Update { owner, .. } => vec![owner],
         Change::Spread {
             hold: Some(hold), ..

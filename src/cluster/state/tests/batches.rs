@@ -6,12 +6,12 @@ use super::{
     super::{
         batch_commands::BatchCommand,
         batch_rows::BatchId,
-        level::BATCH_LEVEL,
         pruning::{MAX_PASSING, TRANSIENT_KEPT_MS},
+        upgrade::BATCH_LEVEL,
     },
     *,
 };
-use crate::cluster::model::TaskRecord;
+use crate::model::TaskRecord;
 
 const TASKS: u8 = 80;
 const LIFE_MS: u64 = 3_600_000;

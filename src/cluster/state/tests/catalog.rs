@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use proptest::{prelude::*, test_runner::RngSeed};
 
+use ipfs_kit_base::Cid;
+
 use super::{TestMachine, cid};
-use crate::base::Cid;
-use crate::cluster::state::{
+use crate::state::{
     Command, KvTables, PinChange, Reply, StateRead,
     catalog::{
         Change, Entry, EntryId, Filter, PinRequest, Progress, RequestQuery, RequestState, USER,

@@ -7,14 +7,13 @@ use ciborium::Value;
 use data_encoding::HEXLOWER;
 use serde::{Serialize, de::DeserializeOwned};
 
+use ipfs_kit_base::cbor;
+
 use super::{
     records::{META, META_KEY, MemberRow, ReplyRecord, TaskRow},
     *,
 };
-use crate::{
-    base::cbor,
-    cluster::model::{Member, PinRecord, TaskRecord},
-};
+use crate::model::{Member, PinRecord, TaskRecord};
 
 const LIMIT: usize = 64 * 1024;
 
@@ -476,14 +475,11 @@ fn attempts_are_returned_only_from_their_feature_level_on() {
     world.one(returned.clone());
     let record = world.state.task(&task).unwrap().unwrap();
     assert_eq!(
-        (record.state, record.error.as_deref()),
-        (
-            TaskState::Pending,
-            Some("the worker shut down before the task finished")
-        )
+        (record.state, record.attempts, record.error),
+        (TaskState::Pending, 0, None)
     );
 
-    world.assign(task, node, 2);
+    world.assign(task, node, 1);
     assert_eq!(
         world.entry(vec![Request::once(returned)]).events,
         [],

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use proptest::{prelude::*, test_runner::RngSeed};
 
+use ipfs_kit_base::{Block, Cid, dag::parts::Part};
+
 use super::{TestMachine, cid};
-use crate::base::{Block, Cid};
-use crate::cluster::state::{
-    Command, KvTables, ROWS_LEVEL, Request, StateRead,
-    catalog::{Change, Entry, EntryId, Owner, USER},
+use crate::state::{
+    Command, KvTables, Request, StateRead,
+    catalog::{Change, Entry, EntryId, Owner, PinEdit, USER},
     group::{Group, Pool},
     records::META,
+    upgrade::ROWS_LEVEL,
 };
-use crate::dag::parts::Part;
 
 fn put(entry: Entry, copies: Option<u8>) -> Change {
     Change::Put {
@@ -152,6 +153,36 @@ fn holds_of_level_5_keep_their_copies_and_their_pending_updates() {
     assert_eq!(machine.pin_names(cid(1)), ["site"]);
 }
 
+#[test]
+fn the_current_level_converts_all_holds_of_level_5() {
+    let mut machine = TestMachine::founded();
+    let admission = machine.state.meta().unwrap().last_admission;
+    let raise = |level| Command::RaiseLevel { level, admission };
+    for level in 1..=ROWS_LEVEL {
+        machine.one(raise(level));
+    }
+    machine.change(put(named("site", cid(1), None), Some(4)));
+    machine.change(put(Entry::new("legal", cid(2)), Some(3)));
+    machine.change(put(Entry::new("legal", cid(3)), None));
+    machine.change(update(USER, cid(1), cid(2)));
+    let targets = [1, 2, 3].map(|n| machine.target(cid(n)));
+
+    for level in ROWS_LEVEL + 1..=crate::state::FEATURE_LEVEL {
+        machine.one(raise(level));
+    }
+
+    let entries = machine.state.catalog().entries_after(None, 10).unwrap();
+    assert_eq!(entries.len(), 3);
+    for entry in &entries {
+        assert_eq!(entry.previous, None);
+        assert!(entry.history().iter().all(|hold| hold.pool.is_some()));
+    }
+    assert_eq!([1, 2, 3].map(|n| machine.target(cid(n))), targets);
+
+    machine.change(remove(USER, cid(2)));
+    assert_eq!(machine.pin_names(cid(1)), ["site"]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         rng_seed: RngSeed::Fixed(1),
@@ -280,4 +311,77 @@ fn the_parts_of_a_huge_pin_are_released_in_several_entries() {
     assert!(machine.state.catalog().has_outdated_parts().unwrap());
     machine.change(Change::DropWhole(Vec::new()));
     assert_eq!(machine.state.meta().unwrap().pins, 0);
+}
+
+fn made_by(author: &str, entry: Entry) -> Entry {
+    Entry {
+        id: entry.id.with_author(Some(author), entry.name()),
+        ..entry
+    }
+}
+
+fn moved(pin: &Entry, to: Cid) -> Change {
+    Change::Edit(Box::new(PinEdit {
+        pin: pin.seen(),
+        to: Some(to),
+        absorbed: None,
+        name: pin.name.clone(),
+        labels: pin.labels.clone(),
+        expires_ms: pin.expires_ms,
+        pool: None,
+    }))
+}
+
+impl TestMachine {
+    fn user_pins(&self, root: Cid) -> Vec<Entry> {
+        let subject = EntryId::new(USER, root);
+        self.state.pins_of_subject(&subject).unwrap()
+    }
+}
+
+#[test]
+fn a_pin_that_has_changed_since_it_was_read_is_neither_removed_nor_moved() {
+    let mut machine = TestMachine::with_catalog();
+    let pin = |expires_ms| made_by("ann", named("share", cid(1), expires_ms));
+    machine.change(put(pin(Some(machine.time_ms + 1_000)), None));
+    let brief = machine.user_pins(cid(1)).remove(0);
+
+    machine.change(put(pin(None), None));
+    assert!(!machine.change(Change::Withdraw(vec![brief.seen()])));
+    assert!(!machine.change(moved(&brief, cid(2))));
+
+    let lasting = machine.user_pins(cid(1)).remove(0);
+    assert!(machine.change(Change::Withdraw(vec![lasting.seen()])));
+    assert!(machine.pinned_roots().is_empty());
+}
+
+#[test]
+fn a_plain_pin_of_an_earlier_release_outlasts_an_authors_pin_and_can_be_removed() {
+    let mut machine = TestMachine::with_catalog();
+    machine.pin_plain(cid(1), true);
+    let plain = machine.user_pins(cid(1)).remove(0);
+
+    machine.change(put(made_by("ann", Entry::new(USER, cid(1))), Some(1)));
+    let own = machine.user_pins(cid(1)).remove(1);
+    assert_eq!((plain.id.author(), own.id.author()), (None, Some("ann")));
+    assert!(machine.change(Change::Withdraw(vec![own.seen()])));
+    assert_eq!(machine.target(cid(1)), Some(2));
+
+    assert!(machine.change(Change::Withdraw(vec![plain.seen()])));
+    assert!(machine.pinned_roots().is_empty());
+}
+
+#[test]
+fn a_withdrawn_update_gives_its_pin_back_beside_a_colleagues_of_the_same_name() {
+    let mut machine = TestMachine::with_catalog();
+    machine.change(put(made_by("ann", named("site", cid(1), None)), None));
+    let old = machine.user_pins(cid(1)).remove(0);
+    assert!(machine.change(moved(&old, cid(2))));
+    machine.change(put(made_by("bob", named("site", cid(1), None)), None));
+
+    let new = machine.user_pins(cid(2)).remove(0);
+    assert!(machine.change(Change::Withdraw(vec![new.seen()])));
+    let pins = machine.user_pins(cid(1));
+    let authors = Vec::from_iter(pins.iter().map(|pin| pin.id.author()));
+    assert_eq!(authors, [Some("ann"), Some("bob")]);
 }

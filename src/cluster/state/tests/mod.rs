@@ -13,17 +13,18 @@ mod typed_tables;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ipfs_kit_base::{Block, Cid, Codec, Hash, Keypair, Kind, NodeId, PeerId, Role};
+use ipfs_kit_store::{Batch, Durability, Kv, kv::MemoryKv};
+
 use super::{
     command::MAX_NOOP_BYTES,
     records::{REPLIES, REPLY_TIMES},
     *,
 };
-use crate::base::{Block, Cid, Codec, Hash, Keypair, Kind, NodeId, PeerId, Role};
-use crate::cluster::model::{
+use crate::model::{
     ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskSpec, TaskState,
     spec::MAX_LIFE_MS,
 };
-use crate::store::{Batch, Durability, Kv, kv::MemoryKv};
 
 const START_MS: u64 = 1_800_000_000_000;
 
@@ -129,8 +130,12 @@ impl TestMachine {
     }
 
     fn raise_level(&mut self) {
+        self.raise_level_to(FEATURE_LEVEL);
+    }
+
+    fn raise_level_to(&mut self, highest: u32) {
         let admission = self.state.meta().unwrap().last_admission;
-        for level in 1..=FEATURE_LEVEL {
+        for level in 1..=highest {
             self.one(Command::RaiseLevel { level, admission });
         }
     }
@@ -204,7 +209,7 @@ fn only_from_level_7_does_an_entry_set_the_time_back() {
     machine.one(Command::Lost { node });
     assert_eq!(log_ms_after(&mut machine, START_MS), AHEAD_MS);
 
-    machine.raise_level();
+    machine.raise_level_to(7);
     assert_eq!(log_ms_after(&mut machine, AHEAD_MS - 300_000), AHEAD_MS);
     assert_eq!(log_ms_after(&mut machine, START_MS), START_MS);
     let member = machine.state.member(node).unwrap().unwrap();
@@ -496,15 +501,15 @@ fn a_command_of_a_newer_version_stops_the_node() {
         command: Vec<u8>,
     }
 
-    let command = crate::base::cbor::to_vec(&Newer::Dance { steps: 3 });
-    let bytes = crate::base::cbor::to_vec(&Raw {
+    let command = ipfs_kit_base::cbor::to_vec(&Newer::Dance { steps: 3 });
+    let bytes = ipfs_kit_base::cbor::to_vec(&Raw {
         client: [0; 16],
         sequence: 0,
         command,
     });
-    let request: Request = crate::base::cbor::from_slice(&bytes, 1_000).unwrap();
+    let request: Request = ipfs_kit_base::cbor::from_slice(&bytes, 1_000).unwrap();
     assert!(matches!(request.command, Command::Unknown(_)));
-    assert_eq!(crate::base::cbor::to_vec(&request), bytes);
+    assert_eq!(ipfs_kit_base::cbor::to_vec(&request), bytes);
 
     let machine = TestMachine::founded();
     let before = machine.rows();

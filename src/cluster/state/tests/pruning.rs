@@ -127,8 +127,8 @@ fn all_other_tasks_are_kept_for_the_usual_time() {
 #[test]
 fn the_reserve_of_records_needs_its_feature_level() {
     for (level, limit) in [
-        (level::PRUNE_LEVEL - 1, MAX_TASKS),
-        (level::PRUNE_LEVEL, MAX_TASKS + RESERVED_TASKS),
+        (upgrade::PRUNE_LEVEL - 1, MAX_TASKS),
+        (upgrade::PRUNE_LEVEL, MAX_TASKS + RESERVED_TASKS),
     ] {
         let mut machine = TestMachine::founded();
         let mut batch = Batch::new();

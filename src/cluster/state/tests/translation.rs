@@ -1,12 +1,16 @@
 //! The state keeps the error texts of released builds, and readers translate them.
 
 use super::*;
-use crate::cluster::state::stored_errors::{OVER_QUOTA, pin_request_message, too_large};
+use crate::state::stored_errors::{OVER_QUOTA, pin_request_message, too_large};
 
 #[test]
 fn task_errors_are_stored_as_released_and_translated_on_reading() {
     let mut machine = TestMachine::founded();
-    machine.raise_level();
+    // From the next level on, a returned attempt leaves no error.
+    let admission = machine.state.meta().unwrap().last_admission;
+    for level in 1..crate::state::tasks::FREE_RETURN_LEVEL {
+        machine.one(Command::RaiseLevel { level, admission });
+    }
     let node = machine.worker(2);
     let [timed_out, expired, returned] = [1, 2, 3].map(|n| machine.submit(n));
     let leases = vec![(expired, machine.assign(expired, node, 1))];

@@ -1,7 +1,7 @@
 //! Transactions on typed tables, and the conversion of the strings that earlier releases wrote.
 
 use super::*;
-use crate::cluster::state::{admission::*, rows::*, settings::*};
+use crate::state::{admission::*, rows::*, settings::*};
 
 #[test]
 fn the_strings_of_earlier_releases_become_rows() {
@@ -32,12 +32,6 @@ fn the_strings_of_earlier_releases_become_rows() {
     for refusal in [None, Some(Kind::Conflict)] {
         for (key, value) in strings.clone() {
             assert_eq!(
-                legacy::encode(&key, &legacy::decode(&key, &value).unwrap())
-                    .unwrap()
-                    .as_ref(),
-                Some(&value)
-            );
-            assert_eq!(
                 kind(&world.one(Command::SetSetting {
                     key,
                     value,
@@ -63,40 +57,7 @@ fn the_strings_of_earlier_releases_become_rows() {
 
         world.raise_level();
         assert_eq!(world.state.settings().unwrap(), []);
-        assert_eq!(
-            world.state.strings().unwrap()[0].1,
-            document.text(),
-            "as older workers read it"
-        );
     }
-}
-
-#[test]
-fn a_full_string_drops_no_revocation_and_no_removal() {
-    let kept = |every: u64| {
-        let token = |n| TokenRecord {
-            id: format!("{n:032x}"),
-            role: Role::Worker,
-            created_ms: n,
-            expires_ms: 1,
-            by: FOUNDER,
-            revoked: n % every == 0,
-        };
-        let rows = Vec::from_iter(
-            (0..60)
-                .map(token)
-                .map(|token| Tokens::write(&token.id, Some(&token))),
-        );
-        legacy::encode("tokens.00", &rows)
-            .unwrap()
-            .map(|text| text.matches("true").count())
-    };
-    assert_eq!([kept(12), kept(1)], [Some(5), None]);
-
-    let rows = Vec::from_iter(
-        (0..99).map(|n| RemovedLeechers::write(&peer(n).to_string(), Some(&START_MS))),
-    );
-    assert_eq!(legacy::encode("removed.0", &rows).unwrap(), None);
 }
 
 #[test]

@@ -3,21 +3,19 @@
 use maud::{Markup, html};
 use percent_encoding::percent_encode;
 
+use ipfs_kit_base::{Cid, OrderBy, dag::read::DirEntry};
+
 use super::{Links, layout, size, text};
-use crate::{
-    base::{Cid, OrderBy},
-    dag::read::DirEntry,
-    gateway::{
-        read::NodeKind,
-        request::{UNRESERVED, encode_segments},
-    },
+use crate::gateway::{
+    read::NodeKind,
+    request::{UNRESERVED, encode_segments},
 };
 
 /// Below a longer path the links are relative, so that a page does not repeat it for every entry.
 const MAX_REPEATED_PATH_BYTES: usize = 256;
 
 /// One page of a folder.
-pub struct Listing {
+pub(crate) struct Listing {
     pub cid: Cid,
     pub rows: Vec<Row>,
     pub is_sharded: bool,
@@ -27,14 +25,14 @@ pub struct Listing {
 }
 
 /// One entry of a listing.
-pub struct Row {
+pub(crate) struct Row {
     pub entry: DirEntry,
     /// The entry's kind, or `None` if its block is not stored.
     pub kind: Option<NodeKind>,
 }
 
 /// Renders one page of a listing, with the folders first.
-pub fn listing(links: &Links<'_>, page: Listing) -> Markup {
+pub(crate) fn listing(links: &Links<'_>, page: Listing) -> Markup {
     let Listing {
         cid,
         mut rows,

@@ -10,6 +10,8 @@ use axum::http::StatusCode;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use percent_encoding::{AsciiSet, percent_decode_str, percent_encode, utf8_percent_encode};
 
+use ipfs_kit_base::Cid;
+
 pub(super) use self::{
     listing::{Listing, Row, listing},
     node::node,
@@ -18,7 +20,6 @@ use super::{
     error::GatewayError,
     request::{ContentPath, Mount, UNRESERVED, Url, encode_segments},
 };
-use crate::base::Cid;
 
 /// How much of the requested path an error page shows.
 const SHOWN_PATH_BYTES: usize = 1024;
@@ -26,7 +27,7 @@ const SHOWN_PATH_BYTES: usize = 1024;
 const SHOWN_HOST_BYTES: usize = 300;
 
 /// Makes the URLs of a page.
-pub struct Links<'a> {
+pub(super) struct Links<'a> {
     pub path: &'a ContentPath,
     pub mount: &'a Mount,
     /// The request's host and port.
@@ -35,7 +36,7 @@ pub struct Links<'a> {
 
 impl Links<'_> {
     /// The requested path on this origin.
-    pub fn own(&self) -> String {
+    pub(super) fn own(&self) -> String {
         match self.mount {
             Mount::Path => self.path.prefix() + &self.path.rest(),
             Mount::Link(link) => link.clone() + &self.path.rest(),
@@ -44,7 +45,7 @@ impl Links<'_> {
     }
 
     /// The requested path on this origin, with a trailing slash.
-    pub fn folder(&self) -> String {
+    pub(super) fn folder(&self) -> String {
         let mut path = self.own();
         if !self.path.has_trailing_slash {
             path.push('/');
@@ -151,7 +152,7 @@ fn layout(title: &str, content: &Markup) -> Markup {
 }
 
 /// The front page, at the URL that the daemon prints.
-pub fn front() -> Markup {
+pub(super) fn front() -> Markup {
     let content = html! {
         h1 { "IPFS gateway" }
         dl.card {
@@ -165,7 +166,7 @@ pub fn front() -> Markup {
 }
 
 /// The error page: what was requested, what was tried, and what may help.
-pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
+pub(super) fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
     let advice = match error {
         GatewayError::NoEntry { .. } => Some("Check the spelling. Names are case-sensitive."),
         GatewayError::NotStored(_) | GatewayError::NotPinned(_) => {

@@ -2,11 +2,12 @@
 
 use maud::{Markup, html};
 
-use super::{Links, layout, size, text};
-use crate::{
-    base::{Cid, Codec},
+use ipfs_kit_base::{
+    Cid, Codec,
     dag::codec::{self, Ipld},
 };
+
+use super::{Links, layout, size, text};
 
 /// Largest block that is previewed.
 const MAX_BYTES: usize = 64 * 1024;
@@ -15,7 +16,7 @@ const MAX_DEPTH: usize = 12;
 /// Bytes shown of a byte string.
 const SHOWN_BYTES: usize = 32;
 
-pub fn node(links: &Links<'_>, cid: &Cid, block: &[u8]) -> Markup {
+pub(crate) fn node(links: &Links<'_>, cid: &Cid, block: &[u8]) -> Markup {
     let decoded =
         (block.len() <= MAX_BYTES).then(|| codec::decode(Codec::from(cid.codec()), block));
 

@@ -1,9 +1,8 @@
 //! Applies the deny lists' rules for paths to the entries that an archive passes.
 
-use crate::{
-    base::Cid,
-    gateway::{error::Result, request::Root, service::Gateway},
-};
+use ipfs_kit_base::Cid;
+
+use crate::gateway::{error::Result, request::Root, service::Gateway};
 
 /// Most names in a rule that is looked up. The work for an entry is quadratic in this number.
 const MAX_RULE_NAMES: usize = 32;
@@ -11,7 +10,7 @@ const MAX_RULE_NAMES: usize = 32;
 const MAX_RULE_BLOCKS: usize = 4 * MAX_RULE_NAMES;
 
 /// The path to the current entry of a depth-first walk, from each name and block above it.
-pub struct Ancestry {
+pub(crate) struct Ancestry {
     names: Vec<Vec<u8>>,
     /// The IPNS names and blocks above the entry, each with the index in `names` at which the path
     /// below it begins.
@@ -22,7 +21,7 @@ pub struct Ancestry {
 
 impl Ancestry {
     /// The ancestry of a walk that starts at the end of `names`, at the last of `roots`.
-    pub fn new(names: Vec<Vec<u8>>, roots: Vec<(Root, usize)>) -> Self {
+    pub(crate) fn new(names: Vec<Vec<u8>>, roots: Vec<(Root, usize)>) -> Self {
         Ancestry {
             start: roots.len(),
             names,

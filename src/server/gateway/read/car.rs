@@ -4,16 +4,8 @@
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{
-    Ancestry, Link, MAX_DEPTH, MAX_NAME_BYTES, NodeKind, Pieces, Reader, ResolvedPath, Stack,
-    check_limit,
-    directory::{ShardItem, ShardWalk},
-    file::FileWalk,
-    join_small,
-};
-use crate::{
-    base::{Cid, Codec, Hash},
-    content::CidSet,
+use ipfs_kit_base::{
+    Cid, Codec, Hash,
     dag::{
         self, car,
         codec::{self, Ipld},
@@ -21,10 +13,19 @@ use crate::{
         pb::PbNode,
         unixfs::UnixFs,
     },
-    gateway::{
-        error::Result,
-        request::{CarOptions, Scope},
-    },
+};
+use ipfs_kit_ipfs::content::{
+    CidSet, LinkWalk, Repeats,
+    reading::{PathEnd, ShardItem, ShardItems, shard_items},
+};
+
+use super::{
+    Ancestry, MAX_DEPTH, MAX_NAME_BYTES, MAX_PENDING_LINKS, NodeKind, Pieces, Reader, check_limit,
+    file::FileWalk, join_small,
+};
+use crate::gateway::{
+    error::{GatewayError, Result},
+    request::{CarOptions, Scope},
 };
 
 /// Longest path inside an IPLD node that is kept for a link.
@@ -34,8 +35,8 @@ const MAX_KEY_PATH_BYTES: usize = 256;
 enum Walk {
     None,
     File(FileWalk),
-    Shards(ShardWalk),
-    Links(Stack<Position>, Ancestry),
+    Shards(ShardItems<GatewayError>),
+    Links(LinkWalk<Position>, Ancestry),
 }
 
 /// The position of a block in a walk over all links.
@@ -57,10 +58,10 @@ struct CarWalk {
 }
 
 /// The CAR of a path, whose last block is `block`.
-pub fn car(
+pub(crate) fn car(
     mut reader: Reader,
     ancestry: Ancestry,
-    resolved: &ResolvedPath,
+    resolved: &PathEnd,
     block: &Bytes,
     options: CarOptions,
 ) -> Result<Pieces> {
@@ -75,12 +76,16 @@ pub fn car(
             NodeKind::File { size } => {
                 Walk::File(FileWalk::new(cid, bytes.within(size)).without_repeats())
             }
-            NodeKind::ShardedDirectory => Walk::Shards(ShardWalk::new(cid, None)),
+            NodeKind::ShardedDirectory => {
+                Walk::Shards(shard_items(reader.clone(), cid, block.clone(), None)?)
+            }
             _ => Walk::None,
         },
         Scope::All => {
             reader = reader.with_prefetch(cid);
-            Walk::Links(Stack::new(cid, Position::default()), ancestry)
+            let mut links = LinkWalk::new(Repeats::Visit).with_limit(MAX_PENDING_LINKS);
+            links.add_root(cid, Position::default());
+            Walk::Links(links, ancestry)
         }
     };
     if matches!(walk, Walk::None) {
@@ -125,15 +130,18 @@ impl CarWalk {
             Walk::File(walk) => {
                 return Ok(walk.next(reader).await?.map(|next| (next.cid, next.block)));
             }
-            Walk::Shards(walk) => {
-                while let Some(item) = walk.next(reader).await? {
-                    if let ShardItem::Shard(cid, block) = item {
+            Walk::Shards(items) => {
+                while let Some(item) = items.try_next().await? {
+                    if let ShardItem::Shard { cid, block, .. } = item {
                         return Ok(Some((cid, block)));
                     }
                 }
             }
-            Walk::Links(stack, ancestry) => {
-                while let Some((cid, Position { depth, name })) = stack.pop(reader).await {
+            Walk::Links(links, ancestry) => {
+                while let Some((cid, Position { depth, name })) = links.pop() {
+                    // Stored blocks are read without waiting, so the walk would never yield otherwise.
+                    tokio::task::consume_budget().await;
+
                     if self.sent.as_ref().is_some_and(|sent| sent.contains(&cid)) {
                         continue;
                     }
@@ -144,15 +152,16 @@ impl CarWalk {
                     }
 
                     let block = reader.get(&cid).await?;
-                    let link = |(cid, name)| Link {
-                        cid,
-                        weight: None,
-                        position: Position {
-                            depth: depth + 1,
-                            name,
-                        },
+                    let link = |(cid, name)| {
+                        (
+                            cid,
+                            Position {
+                                depth: depth + 1,
+                                name,
+                            },
+                        )
                     };
-                    stack.push(named_links(reader, &cid, &block)?.into_iter().map(link))?;
+                    links.follow_noted(named_links(reader, &cid, &block)?.into_iter().map(link))?;
                     return Ok(Some((cid, block)));
                 }
             }

@@ -1,24 +1,24 @@
-//! Resolves paths, and records the blocks that prove them.
+//! Resolves the path of a request, and tells what it leads to.
 
 use bytes::Bytes;
 
-use super::Reader;
-use crate::{
-    base::{Cid, Codec},
+use ipfs_kit_base::{
+    Cid, Codec,
     dag::{
         DagError,
-        codec::{self, Ipld},
         dir::printable,
-        hamt::{Shard, Slot},
-        pb::{self, PbNode},
+        pb,
         unixfs::{Attributes, DataType, UnixFs},
     },
-    gateway::error::{GatewayError, Result},
 };
+use ipfs_kit_ipfs::content::reading::{MissingName, PathEnd, follow_path};
+
+use super::Reader;
+use crate::gateway::error::{GatewayError, Result};
 
 /// What a block is the root of.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NodeKind {
+pub(crate) enum NodeKind {
     File {
         size: u64,
     },
@@ -33,7 +33,7 @@ pub enum NodeKind {
 
 impl NodeKind {
     /// Decodes the kind of a block, with its recorded mode and modification time.
-    pub fn of(cid: &Cid, block: &Bytes) -> Result<(Self, Attributes), DagError> {
+    pub(crate) fn of(cid: &Cid, block: &Bytes) -> Result<(Self, Attributes), DagError> {
         let node = match Codec::from(cid.codec()) {
             Codec::Raw => {
                 return Ok((
@@ -67,103 +67,19 @@ impl NodeKind {
         Ok((kind, attributes))
     }
 
-    pub fn is_directory(&self) -> bool {
+    pub(crate) fn is_directory(&self) -> bool {
         matches!(self, NodeKind::Directory | NodeKind::ShardedDirectory)
     }
 }
 
-/// Where a path leads, and the blocks on the way.
-#[derive(Debug)]
-pub struct ResolvedPath {
-    /// The block at the end of the path, which may not be stored yet.
-    pub cid: Cid,
-    /// Whether the path ends at a value inside the block `cid`.
-    pub is_inside: bool,
-    /// The block in which each name was looked up.
-    pub parents: Vec<Cid>,
-    /// All blocks that lead to the last one, shards too.
-    pub proof: Vec<Cid>,
-}
-
 impl Reader {
     /// Follows names from `root` through directories and IPLD nodes.
-    pub async fn resolve(&self, root: Cid, names: &[Vec<u8>]) -> Result<ResolvedPath> {
-        let mut resolved = ResolvedPath {
-            cid: root,
-            is_inside: false,
-            parents: Vec::new(),
-            proof: Vec::new(),
-        };
-
-        loop {
-            let cid = resolved.cid;
-            let remaining = &names[resolved.parents.len()..];
-            // A rule for a path holds wherever its root is linked, and may allow one entry of a
-            // denied folder.
-            self.gateway.check_path(&cid, remaining)?;
-            let Some(name) = remaining.first() else {
-                return Ok(resolved);
-            };
-
-            let no_entry = |at: usize| GatewayError::NoEntry {
-                parent: display_path(&root, &names[..at]),
-                name: printable(&names[at]),
-            };
-            match Codec::from(cid.codec()) {
-                Codec::DagPb => {
-                    let found = self.find(cid, name, &mut resolved.proof).await?;
-                    resolved.cid = found.ok_or_else(|| no_entry(resolved.parents.len()))?;
-                    resolved.parents.push(cid);
-                }
-                codec if codec != Codec::Raw && codec::names::is_known(codec) => {
-                    let node = codec::decode(codec, &self.get_on_path(&cid).await?)?;
-                    let mut value = &node;
-                    for name in remaining {
-                        let next = std::str::from_utf8(name)
-                            .ok()
-                            .and_then(|name| value.step(name));
-                        value = next.ok_or_else(|| no_entry(resolved.parents.len()))?;
-                        resolved.parents.push(cid);
-                        if let Ipld::Link(target) = value {
-                            resolved.proof.push(cid);
-                            resolved.cid = **target;
-                            break;
-                        }
-                    }
-                    resolved.is_inside = !matches!(value, Ipld::Link(_));
-                }
-                _ => return Err(no_entry(resolved.parents.len())),
-            }
-        }
-    }
-
-    /// The target of a name in a DAG-PB node or its shards.
-    async fn find(&self, mut cid: Cid, name: &[u8], proof: &mut Vec<Cid>) -> Result<Option<Cid>> {
-        // The loop ends, because a name's hash has bits for a limited number of levels.
-        for level in 0.. {
-            let block = self.get_on_path(&cid).await?;
-            proof.push(cid);
-
-            if level == 0 {
-                let PbNode { links, data } = PbNode::decode_shared(&block)?;
-                let is_shard = data.is_some_and(|data| {
-                    UnixFs::decode(&data).is_ok_and(|node| node.kind == DataType::HamtShard)
-                });
-                if !is_shard {
-                    return Ok(links
-                        .iter()
-                        .find(|link| link.name == name)
-                        .map(|link| link.cid));
-                }
-            }
-
-            match Shard::decode(&cid, &block)?.find(name, level) {
-                Some(Slot::Entry(entry)) => return Ok(Some(entry.cid)),
-                Some(Slot::Shard { cid: child, .. }) => cid = *child,
-                None => break,
-            }
-        }
-        Ok(None)
+    pub(crate) async fn resolve(&self, root: Cid, names: &[Vec<u8>]) -> Result<PathEnd> {
+        let followed = follow_path(self, root, names).await?;
+        followed.map_err(|MissingName { position, .. }| GatewayError::NoEntry {
+            parent: display_path(&root, &names[..position]),
+            name: printable(&names[position]),
+        })
     }
 }
 

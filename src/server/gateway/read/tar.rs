@@ -5,30 +5,38 @@ use std::collections::HashSet;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{
-    Ancestry, MAX_NAME_BYTES, MAX_PENDING_LINKS, NodeKind, Pieces, Reader, check_limit,
-    directory::{ShardItem, ShardWalk},
-    file::file_bytes,
-    join_small,
-};
-use crate::{
-    base::{Cid, time},
-    content::{TarMetadata, TreeEvent, tar::TarWriter},
+use ipfs_kit_base::{
+    Cid,
     dag::{
         DagError,
         dir::{check_entry, printable},
         path::{MAX_PATH_BYTES, MAX_SEGMENTS},
         pb::{PbLink, PbNode},
     },
-    gateway::error::{GatewayError, Result},
+    time,
 };
+use ipfs_kit_ipfs::content::{
+    TarMetadata, TreeEvent,
+    reading::{ShardItem, ShardItems, shard_items},
+    tar::TarWriter,
+};
+
+use super::{
+    Ancestry, MAX_NAME_BYTES, MAX_PENDING_LINKS, NodeKind, Pieces, Reader, check_limit,
+    file::file_bytes, join_small,
+};
+use crate::gateway::error::{GatewayError, Result};
 
 type Path = Vec<Vec<u8>>;
 
 /// The unvisited entries of a directory.
 enum Entries {
     Plain(std::vec::IntoIter<PbLink>),
-    Sharded(ShardWalk),
+    Sharded {
+        items: ShardItems<GatewayError>,
+        /// How many slots of its open shards are unvisited.
+        pending: usize,
+    },
 }
 
 struct OpenDirectory {
@@ -52,7 +60,7 @@ struct TarWalk {
 }
 
 /// A tar archive of the tree at `root`, whose top folder or only file is called `name`.
-pub fn tar(reader: Reader, ancestry: Ancestry, root: Cid, name: &[u8]) -> Pieces {
+pub(crate) fn tar(reader: Reader, ancestry: Ancestry, root: Cid, name: &[u8]) -> Pieces {
     let walk = TarWalk {
         reader: reader.with_prefetch(root),
         ancestry,
@@ -91,9 +99,16 @@ impl TarWalk {
         while let Some((directory, above)) = self.open.split_last_mut() {
             let entry = match &mut directory.entries {
                 Entries::Plain(links) => links.next().map(|link| (link.cid, link.name)),
-                Entries::Sharded(walk) => match walk.next(&self.reader).await? {
-                    Some(ShardItem::Shard(..)) => continue,
-                    Some(ShardItem::Entry(entry)) => Some((entry.cid, entry.name)),
+                Entries::Sharded { items, pending } => match items.try_next().await? {
+                    Some(ShardItem::Shard { slots, .. }) => {
+                        *pending = pending.saturating_sub(1) + slots;
+                        continue;
+                    }
+                    Some(ShardItem::Entry(entry)) => {
+                        *pending = pending.saturating_sub(1);
+                        check_limit("bytes of a name", entry.name.len(), MAX_NAME_BYTES)?;
+                        Some((entry.cid, entry.name))
+                    }
                     None => None,
                 },
             };
@@ -126,7 +141,8 @@ impl TarWalk {
             },
             NodeKind::Directory => self.enter(plain_entries(block, path.len())?, path),
             NodeKind::ShardedDirectory => {
-                self.enter(Entries::Sharded(ShardWalk::new(cid, None)), path)
+                let items = shard_items(self.reader.clone(), cid, block.clone(), None)?;
+                self.enter(Entries::Sharded { items, pending: 0 }, path)
             }
             NodeKind::Other => {
                 return Err(GatewayError::NotAcceptable {
@@ -170,7 +186,7 @@ impl TarWalk {
         for directory in &self.open {
             pending += match &directory.entries {
                 Entries::Plain(links) => links.len(),
-                Entries::Sharded(walk) => walk.pending(),
+                Entries::Sharded { pending, .. } => *pending,
             };
         }
 

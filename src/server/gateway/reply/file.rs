@@ -12,21 +12,19 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use http_range_header::{RangeUnsatisfiableError, parse_range_header};
+
+use ipfs_kit_base::{Cid, dag::read::UnixFsNode, random};
+use ipfs_kit_web::ranges::{self, content_range};
 
 use super::{
     FoundNode, Reply,
     headers::{Freshness, Head, disposition},
     media_type::{self, SNIFF_BYTES},
 };
-use crate::{
-    base::{Cid, random},
-    dag::read::UnixFsNode,
-    gateway::{
-        error::{GatewayError, Result},
-        read::{Pieces, Reader, file_bytes},
-        request::header_text,
-    },
+use crate::gateway::{
+    error::{GatewayError, Result},
+    read::{Pieces, Reader, file_bytes},
+    request::header_text,
 };
 
 /// The end of the year 9999, after which HTTP has no dates.
@@ -157,19 +155,11 @@ impl Reply<'_> {
         }
     }
 
-    /// The requested ranges; none for the whole. A malformed header is ignored (RFC 9110).
+    /// The requested ranges; none for the whole.
     fn ranges(&self, head: &Head, size: u64) -> Result<Vec<Range<u64>>> {
         let headers = &self.request.headers;
-        let text =
-            header_text(headers, header::RANGE).filter(|_| size > 0 && head.allows_range(headers));
-        match text.map(|text| parse_range_header(text)?.validate(size)) {
-            Some(Ok(ranges)) => Ok(ranges
-                .into_iter()
-                .map(|range| *range.start()..range.end() + 1)
-                .collect()),
-            Some(Err(RangeUnsatisfiableError::Unsatisfiable)) => Err(GatewayError::Range { size }),
-            _ => Ok(Vec::new()),
-        }
+        let text = header_text(headers, header::RANGE).filter(|_| head.allows_range(headers));
+        ranges::requested(text, size).map_err(|_| GatewayError::Range { size })
     }
 
     /// Sends the source, or the requested ranges of it.
@@ -231,8 +221,4 @@ impl Reply<'_> {
 
 fn concatenate(parts: Vec<Pieces>) -> Pieces {
     stream::iter(parts).flatten().boxed()
-}
-
-fn content_range(range: &Range<u64>, size: u64) -> String {
-    format!("bytes {}-{}/{size}", range.start, range.end - 1)
 }

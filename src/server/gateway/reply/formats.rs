@@ -8,23 +8,28 @@ use axum::{
 };
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_base::{
+    Codec,
+    dag::{self, codec},
+    time,
+};
+use ipfs_kit_ipfs::{
+    content::reading::{BlockGetter, PathEnd},
+    names::Name,
+};
+
 use super::{
     FoundNode, Reply, accepts_html,
     file::Source,
     headers::{Freshness, Head, disposition},
     is_only_if_cached,
 };
-use crate::{
-    base::{Codec, time},
-    dag::{self, codec},
-    gateway::{
-        error::{GatewayError, Result},
-        pages,
-        read::{self, Ancestry, ResolvedPath},
-        request::{CarOptions, ContentPath, Format, Root, Scope, Wanted},
-        service::Gateway,
-    },
-    names::Name,
+use crate::gateway::{
+    error::{GatewayError, Result},
+    pages,
+    read::{self, Ancestry},
+    request::{CarOptions, ContentPath, Format, Root, Scope, Wanted},
+    service::Gateway,
 };
 
 impl Reply<'_> {
@@ -126,7 +131,7 @@ impl Reply<'_> {
     }
 
     /// The names and folders above the end of the path, whose deny rules apply inside an archive.
-    fn ancestry(&self, resolved: &ResolvedPath) -> Ancestry {
+    fn ancestry(&self, resolved: &PathEnd) -> Ancestry {
         let names = self
             .via
             .iter()
@@ -143,7 +148,7 @@ impl Reply<'_> {
         )
     }
 
-    fn format_head(&self, resolved: &ResolvedPath, format: Format) -> Head {
+    fn format_head(&self, resolved: &PathEnd, format: Format) -> Head {
         let mut head = self.head(resolved, |cid| format!("{cid}.{}", format.name()));
         describe(&mut head, &self.wanted, format, &resolved.cid.to_string());
 
@@ -222,7 +227,7 @@ fn describe(head: &mut Head, wanted: &Wanted, format: Format, stem: &str) {
 
 /// The entity tag of a CAR. It covers the options and the blocks of the path, whose root may change
 /// under a name.
-fn car_tag(resolved: &ResolvedPath, options: CarOptions) -> String {
+fn car_tag(resolved: &PathEnd, options: CarOptions) -> String {
     let scope = match options.scope {
         Scope::Block => "block".into(),
         Scope::Entity(bytes) => format!("{}:{}", bytes.from, bytes.to),

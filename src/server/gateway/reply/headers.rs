@@ -13,9 +13,9 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::gateway::request::UNRESERVED;
 
-pub const IPFS_URI: HeaderName = HeaderName::from_static("ipfs-uri");
-pub const X_IPFS_PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
-pub const X_IPFS_ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
+pub(crate) const IPFS_URI: HeaderName = HeaderName::from_static("ipfs-uri");
+pub(crate) const X_IPFS_PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
+pub(crate) const X_IPFS_ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
 
 /// The budget for a response's headers. nginx accepts 4 KiB by default; the rest is left for the
 /// status line and the headers that the server adds.
@@ -23,7 +23,7 @@ const MAX_HEADER_BYTES: usize = 3900;
 
 /// How long a response may be cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Freshness {
+pub(super) enum Freshness {
     Immutable,
     /// A page about immutable content, whose layout may change.
     Generated,
@@ -32,13 +32,13 @@ pub enum Freshness {
 }
 
 /// A response without its body.
-pub struct Head {
+pub(crate) struct Head {
     pub status: StatusCode,
     pub headers: HeaderMap,
 }
 
 impl Head {
-    pub fn new(status: StatusCode) -> Self {
+    pub(super) fn new(status: StatusCode) -> Self {
         Head {
             status,
             headers: HeaderMap::with_capacity(20),
@@ -46,14 +46,14 @@ impl Head {
     }
 
     /// A successful response with this entity tag.
-    pub fn cached(tag: &str, freshness: Freshness) -> Self {
+    pub(super) fn cached(tag: &str, freshness: Freshness) -> Self {
         let mut head = Head::new(StatusCode::OK);
         head.set(header::ETAG, ["\"", tag, "\""].concat());
         head.set_freshness(freshness);
         head
     }
 
-    pub fn set_freshness(&mut self, freshness: Freshness) {
+    pub(crate) fn set_freshness(&mut self, freshness: Freshness) {
         let name = header::CACHE_CONTROL;
         match freshness {
             Freshness::Immutable => self.set_static(name, "public, max-age=29030400, immutable"),
@@ -69,17 +69,17 @@ impl Head {
     }
 
     /// Sets a header, unless the value has control characters. Callers encode untrusted text first.
-    pub fn set(&mut self, name: HeaderName, value: String) {
+    pub(super) fn set(&mut self, name: HeaderName, value: String) {
         if let Ok(value) = HeaderValue::try_from(value) {
             self.headers.insert(name, value);
         }
     }
 
-    pub fn set_static(&mut self, name: HeaderName, value: &'static str) {
+    pub(crate) fn set_static(&mut self, name: HeaderName, value: &'static str) {
         self.headers.insert(name, HeaderValue::from_static(value));
     }
 
-    pub fn set_url(&mut self, name: HeaderName, url: &str) {
+    pub(crate) fn set_url(&mut self, name: HeaderName, url: &str) {
         self.set(
             name,
             utf8_percent_encode(url, const { &CONTROLS.add(b' ').add(b'\\') }).to_string(),
@@ -87,13 +87,13 @@ impl Head {
     }
 
     /// Sets a type that browsers must not replace by a guess.
-    pub fn set_exact_type(&mut self, media_type: &'static str) {
+    pub(crate) fn set_exact_type(&mut self, media_type: &'static str) {
         self.set_static(header::CONTENT_TYPE, media_type);
         self.set_static(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
     }
 
     /// Whether the client has this response already.
-    pub fn is_cached_by(&self, request: &HeaderMap) -> bool {
+    pub(crate) fn is_cached_by(&self, request: &HeaderMap) -> bool {
         fn opaque(tag: &[u8]) -> &[u8] {
             tag.strip_prefix(b"W/").unwrap_or(tag)
         }
@@ -118,7 +118,7 @@ impl Head {
     }
 
     /// Whether `Range` applies: `If-Range` is absent, or matches this response.
-    pub fn allows_range(&self, request: &HeaderMap) -> bool {
+    pub(crate) fn allows_range(&self, request: &HeaderMap) -> bool {
         let is_own = |value| {
             [header::ETAG, header::LAST_MODIFIED]
                 .iter()
@@ -127,7 +127,7 @@ impl Head {
         self.status.is_success() && request.get(header::IF_RANGE).is_none_or(is_own)
     }
 
-    pub fn not_modified(self) -> Response {
+    pub(crate) fn not_modified(self) -> Response {
         Head {
             status: StatusCode::NOT_MODIFIED,
             ..self
@@ -136,7 +136,7 @@ impl Head {
     }
 
     /// Completes the response with one of the gateway's own pages, in which no script may run.
-    pub fn with_page(mut self, page: Markup) -> Response {
+    pub(crate) fn with_page(mut self, page: Markup) -> Response {
         self.set_exact_type("text/html; charset=utf-8");
         self.set_static(
             header::CONTENT_SECURITY_POLICY,
@@ -145,13 +145,13 @@ impl Head {
         self.with_bytes(page.into_string().into())
     }
 
-    pub fn with_bytes(mut self, bytes: Bytes) -> Response {
+    pub(super) fn with_bytes(mut self, bytes: Bytes) -> Response {
         self.headers
             .insert(header::CONTENT_LENGTH, bytes.len().into());
         self.with_body(bytes.into())
     }
 
-    pub fn with_body(self, body: Body) -> Response {
+    pub(crate) fn with_body(self, body: Body) -> Response {
         let mut response = Response::new(body);
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers;
@@ -160,7 +160,7 @@ impl Head {
 }
 
 /// Removes headers that only describe the path, until the rest fits a reverse proxy's buffer.
-pub fn fit_for_proxies(headers: &mut HeaderMap) {
+pub(crate) fn fit_for_proxies(headers: &mut HeaderMap) {
     for optional in [
         IPFS_URI,
         header::CONTENT_LOCATION,
@@ -179,7 +179,7 @@ pub fn fit_for_proxies(headers: &mut HeaderMap) {
 }
 
 /// A `Content-Disposition` (RFC 6266), with the name in ASCII and in UTF-8.
-pub fn disposition(is_attachment: bool, name: &str) -> String {
+pub(crate) fn disposition(is_attachment: bool, name: &str) -> String {
     let name = name.replace(|c: char| c.is_control() || matches!(c, '/' | '\\'), "_");
     let ascii = name.replace(|c: char| !c.is_ascii() || matches!(c, '"' | '%' | ';'), "_");
     let kind = if is_attachment {

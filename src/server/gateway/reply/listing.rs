@@ -2,18 +2,17 @@
 
 use axum::response::Response;
 
+use ipfs_kit_base::{Codec, dag::read::DirEntry};
+use ipfs_kit_ipfs::content::reading::PathEnd;
+
 use super::{
     FoundNode, Reply,
     headers::{Freshness, Head},
 };
-use crate::{
-    base::Codec,
-    dag::read::DirEntry,
-    gateway::{
-        error::Result,
-        pages::{self, Listing, Row},
-        read::{self, NodeKind, ResolvedPath},
-    },
+use crate::gateway::{
+    error::Result,
+    pages::{self, Listing, Row},
+    read::{self, NodeKind},
 };
 
 /// Entries on a page.
@@ -62,7 +61,7 @@ impl Reply<'_> {
 
     /// The headers of a generated page. One with `unknown` entries changes when their blocks
     /// arrive.
-    pub(super) fn page_head(&self, resolved: &ResolvedPath, kind: &str, unknown: usize) -> Head {
+    pub(super) fn page_head(&self, resolved: &PathEnd, kind: &str, unknown: usize) -> Head {
         let mut head = self.head(resolved, |cid| {
             format!("{kind}-{}-{unknown}_CID-{cid}", env!("CARGO_PKG_VERSION"))
         });

@@ -14,11 +14,26 @@ use std::{
 
 use axum::{
     body::Body,
-    http::{Method, StatusCode, header, request::Parts},
+    http::{HeaderValue, Method, StatusCode, header, request::Parts},
     response::Response,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+
+use ipfs_kit_base::{
+    Cid, Hash,
+    dag::{DagPath, unixfs::Attributes},
+    time,
+};
+use ipfs_kit_config::gateway::Serve;
+use ipfs_kit_ipfs::{
+    content::{
+        Content,
+        reading::{BlockGetter, PathEnd},
+    },
+    names::Name,
+};
+use ipfs_kit_node::upload::media_type;
 
 pub(super) use self::headers::fit_for_proxies;
 use self::headers::{Freshness, Head};
@@ -27,17 +42,9 @@ pub(super) use self::{headers::disposition, media_type::sniff};
 use super::{
     error::{GatewayError, Result},
     pages::{self, Links},
-    read::{NodeKind, Pieces, Reader, ResolvedPath},
+    read::{NodeKind, Pieces, Reader},
     request::{ContentPath, Format, Mount, Root, Url, Wanted, header_text},
     service::{Gateway, METHODS},
-};
-use crate::{
-    base::{Cid, Hash, time},
-    config::gateway::Serve,
-    content::Content,
-    dag::{DagPath, unixfs::Attributes},
-    names::Name,
-    node::upload::media_type,
 };
 
 /// A request whose root is known.
@@ -66,14 +73,36 @@ struct ResolvedRoot {
 
 /// The UnixFS or IPLD node at the end of a path.
 struct FoundNode {
-    resolved: ResolvedPath,
+    resolved: PathEnd,
     block: Bytes,
     kind: NodeKind,
     attributes: Attributes,
 }
 
-/// Answers a GET or HEAD request.
-pub async fn content(
+/// Answers a GET or HEAD request. Redirects and errors name the path too.
+pub(super) async fn content(
+    gateway: &Arc<Gateway>,
+    request: &Parts,
+    url: Url<'_>,
+    path: &ContentPath,
+    mount: &Mount,
+) -> Response {
+    let outcome = try_content(gateway, request, url, path, mount).await;
+    let mut response = outcome.unwrap_or_else(|error| failure(request, url, &error));
+
+    let names = [
+        (headers::IPFS_URI, Some(path.uri())),
+        (headers::X_IPFS_PATH, path.as_plain_text()),
+    ];
+    for (name, text) in names {
+        if let Some(Ok(value)) = text.map(HeaderValue::try_from) {
+            response.headers_mut().insert(name, value);
+        }
+    }
+    response
+}
+
+async fn try_content(
     gateway: &Arc<Gateway>,
     request: &Parts,
     url: Url<'_>,
@@ -254,7 +283,7 @@ impl Reply<'_> {
     }
 
     /// Resolves a path below the request's root.
-    async fn resolve(&self, names: &[Vec<u8>]) -> Result<ResolvedPath> {
+    async fn resolve(&self, names: &[Vec<u8>]) -> Result<PathEnd> {
         for name in &self.via {
             self.reader.gateway.check_name(name, names)?;
         }
@@ -276,7 +305,7 @@ impl Reply<'_> {
     /// Resolves a path below the request's root, and reads the node at its end.
     async fn find(&self, names: &[Vec<u8>]) -> Result<FoundNode> {
         let resolved = self.resolve(names).await?;
-        if resolved.is_inside {
+        if resolved.names_inside > 0 {
             return Err(GatewayError::InsideBlock(Box::new(resolved.cid)));
         }
 
@@ -292,10 +321,8 @@ impl Reply<'_> {
 
     /// The headers that all representations have. `tag` makes the entity tag of the CID at the end
     /// of the path.
-    fn head(&self, resolved: &ResolvedPath, tag: impl FnOnce(&str) -> String) -> Head {
+    fn head(&self, resolved: &PathEnd, tag: impl FnOnce(&str) -> String) -> Head {
         let cid = resolved.cid.to_string();
-        let rest = self.path.rest();
-        let root = &self.path.root;
 
         let mut head = Head::cached(&tag(&cid), self.freshness);
         let parents = resolved.parents.iter().skip(self.base.segments.len());
@@ -306,11 +333,6 @@ impl Reply<'_> {
                 .chain([cid])
                 .collect(),
         );
-        head.set(
-            headers::IPFS_URI,
-            [root.namespace(), "://", &root.canonical(), &rest].concat(),
-        );
-        head.set(headers::X_IPFS_PATH, self.path.prefix() + &rest);
         head
     }
 
@@ -324,7 +346,7 @@ impl Reply<'_> {
 
     /// The reader for a page with links by CID. The cluster's other gateways learn of them, and of
     /// the path to them.
-    async fn page_reader(&self, resolved: &ResolvedPath) -> Result<Reader> {
+    async fn page_reader(&self, resolved: &PathEnd) -> Result<Reader> {
         let reader = Reader {
             reports_links: self.pin.is_some(),
             ..self.reader.clone()
@@ -356,22 +378,22 @@ impl Reply<'_> {
 }
 
 /// The body of a response to HEAD. It has no known size, which would become `Content-Length: 0`.
-pub fn no_body() -> Body {
+pub(crate) fn no_body() -> Body {
     Body::from_stream(stream::empty::<Result<Bytes>>())
 }
 
-pub fn front_page() -> Response {
+pub(crate) fn front_page() -> Response {
     Head::new(StatusCode::OK).with_page(pages::front())
 }
 
-pub fn redirect(status: StatusCode, location: &str) -> Response {
+pub(crate) fn redirect(status: StatusCode, location: &str) -> Response {
     let mut head = Head::new(status);
     head.set_url(header::LOCATION, location);
     head.with_body(Body::empty())
 }
 
 /// An error as a page for browsers, otherwise as text.
-pub fn failure(request: &Parts, url: Url<'_>, error: &GatewayError) -> Response {
+pub(super) fn failure(request: &Parts, url: Url<'_>, error: &GatewayError) -> Response {
     let is_missing = matches!(
         error,
         GatewayError::NotStored(_) | GatewayError::NotPinned(_) | GatewayError::Name(_)

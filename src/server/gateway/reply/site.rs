@@ -7,15 +7,14 @@ use axum::{
 use bytes::Bytes;
 use futures::TryStreamExt;
 
+use ipfs_kit_base::heavy;
+
 use super::{FoundNode, Reply, headers::Head};
-use crate::{
-    base::heavy,
-    gateway::{
-        error::{GatewayError, Result},
-        read::{NodeKind, file_bytes},
-        redirects::{self, MAX_BYTES},
-        request::decode_segments,
-    },
+use crate::gateway::{
+    error::{GatewayError, Result},
+    read::{NodeKind, file_bytes},
+    redirects::{self, MAX_BYTES},
+    request::decode_segments,
 };
 
 const INDEX: &[u8] = b"index.html";

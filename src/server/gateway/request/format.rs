@@ -12,7 +12,7 @@ const MAX_FILENAME_CHARS: usize = 255;
 
 /// A representation that a client asks for by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     Raw,
     Car,
     Tar,
@@ -36,7 +36,7 @@ impl Format {
     ];
 
     /// The value of `?format=`.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Raw => "raw",
             Self::Car => "car",
@@ -49,7 +49,7 @@ impl Format {
         }
     }
 
-    pub fn media_type(self) -> &'static str {
+    pub(crate) fn media_type(self) -> &'static str {
         match self {
             Self::Raw => "application/vnd.ipld.raw",
             Self::Car => "application/vnd.ipld.car",
@@ -62,7 +62,7 @@ impl Format {
         }
     }
 
-    pub fn extension(self) -> &'static str {
+    pub(crate) fn extension(self) -> &'static str {
         match self {
             Self::Raw => "bin",
             Self::Car => "car",
@@ -76,7 +76,7 @@ impl Format {
 
 /// The `dag-scope` of a CAR: which blocks at and below the end of the path it includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     Block,
     /// The blocks of one directory, or of a range of one file.
     Entity(EntityBytes),
@@ -86,7 +86,7 @@ pub enum Scope {
 
 /// The offsets of the first and last byte; negative ones count from the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntityBytes {
+pub(crate) struct EntityBytes {
     pub from: i64,
     pub to: i64,
 }
@@ -104,7 +104,7 @@ impl EntityBytes {
     }
 
     /// The byte range in a file of `size` bytes. It may be empty.
-    pub fn within(self, size: u64) -> Range<u64> {
+    pub(crate) fn within(self, size: u64) -> Range<u64> {
         let offset = |at: i64| i128::from(at) + if at < 0 { i128::from(size) } else { 0 };
         let clamp = |at: i128| at.clamp(0, size.into()) as u64;
         clamp(offset(self.from))..clamp(offset(self.to) + 1)
@@ -113,7 +113,7 @@ impl EntityBytes {
 
 /// The options of a CAR response. The order of its blocks is always depth-first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CarOptions {
+pub(crate) struct CarOptions {
     pub scope: Scope,
     /// Whether a block is sent for every link to it.
     pub duplicates: bool,
@@ -121,7 +121,7 @@ pub struct CarOptions {
 
 /// The options of a request.
 #[derive(Debug, Default)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     pub format: Option<Format>,
     /// Whether the format comes from `Accept`.
     pub is_negotiated: bool,
@@ -137,7 +137,7 @@ pub struct Wanted {
 impl Wanted {
     /// Parses the query and the `Accept` header. Ignores unknown parameters and formats, because
     /// the scripts of a site may have their own.
-    pub fn parse(query: &str, accept: &str) -> Result<Self> {
+    pub(crate) fn parse(query: &str, accept: &str) -> Result<Self> {
         let mut pairs = url::form_urlencoded::parse(query.as_bytes()).collect::<Vec<_>>();
         pairs.retain(|(_, value)| !value.is_empty());
         let parameter = |name: &str| {
@@ -174,7 +174,7 @@ impl Wanted {
     }
 
     /// Whether the response may include a block without all the blocks that it links to.
-    pub fn is_part_of_dag(&self) -> bool {
+    pub(crate) fn is_part_of_dag(&self) -> bool {
         self.format == Some(Format::Raw) || self.car.scope != Scope::All
     }
 }

@@ -6,13 +6,12 @@ use std::net::IpAddr;
 use axum::http::StatusCode;
 use multibase::Base;
 
+use ipfs_kit_base::{Cid, PeerId, cid};
+use ipfs_kit_config::gateway::{HostKind, Hosts};
+use ipfs_kit_ipfs::names::Name;
+
 use super::{ContentPath, Root, path::without_dots};
-use crate::{
-    base::{Cid, PeerId, cid},
-    config::gateway::{HostKind, Hosts},
-    gateway::error::{GatewayError, Result},
-    names::Name,
-};
+use crate::gateway::error::{GatewayError, Result};
 
 /// Longest label of a DNS name.
 const MAX_LABEL_BYTES: usize = 63;
@@ -21,7 +20,7 @@ const MAX_HOST_BYTES: usize = 512;
 
 /// The URL of a request, as its client sees it.
 #[derive(Clone, Copy, Debug)]
-pub struct Url<'a> {
+pub(crate) struct Url<'a> {
     pub https: bool,
     /// The host in lower case, with the port.
     pub host: &'a str,
@@ -32,7 +31,7 @@ pub struct Url<'a> {
 
 /// Where the root of the content is in the URLs of an origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mount {
+pub(crate) enum Mount {
     /// At `/ipfs/CID`, on an origin that all content shares.
     Path,
     /// At `/`, on a subdomain of this host and port.
@@ -44,14 +43,14 @@ pub enum Mount {
 }
 
 impl Mount {
-    pub fn shares_origin(&self) -> bool {
+    pub(crate) fn shares_origin(&self) -> bool {
         matches!(self, Mount::Path | Mount::Link(_))
     }
 }
 
 /// What a URL leads to.
 #[derive(Debug)]
-pub enum Route {
+pub(crate) enum Route {
     Content(Box<ContentPath>, Mount),
     Redirect(StatusCode, String),
     /// An unlisted host: a site if it has a DNSLink, otherwise a path gateway. [`Url::route_as`]
@@ -62,7 +61,7 @@ pub enum Route {
 }
 
 /// Routes a request by its host.
-pub fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
+pub(crate) fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
     let (name, port) = url.name_and_port()?;
     if let Some(path) = without_dots(url.path) {
         return Ok(Route::Redirect(
@@ -101,7 +100,7 @@ pub fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
 
 impl Url<'_> {
     /// Routes a request to a host of a known kind.
-    pub fn route_as(self, kind: HostKind) -> Result<Route> {
+    pub(crate) fn route_as(self, kind: HostKind) -> Result<Route> {
         if kind == HostKind::DnsLink {
             let (name, _) = self.name_and_port()?;
             let path = ContentPath::new(Root::parse("ipns", name)?, name, self.path)?;
@@ -143,7 +142,7 @@ impl Url<'_> {
     }
 
     /// Appends the request's query.
-    pub fn with_query(self, location: String) -> String {
+    pub(crate) fn with_query(self, location: String) -> String {
         if self.query.is_empty() {
             location
         } else {
@@ -153,7 +152,7 @@ impl Url<'_> {
 
     /// Splits the host into its name and its port, which includes the colon. Both become parts of
     /// links, so unexpected characters are rejected.
-    fn name_and_port(&self) -> Result<(&str, &str)> {
+    pub(crate) fn name_and_port(&self) -> Result<(&str, &str)> {
         let colon = self.host.rfind(':').filter(|at| {
             self.host[at + 1..]
                 .bytes()

@@ -14,14 +14,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{
-    base::{Cid, PeerId, cid, time},
-    dag::cids,
-    net::Dht,
-    node::Node,
-};
+use ipfs_kit_base::{Cid, PeerId, cid, dag::cids, time};
+use ipfs_kit_net::Dht;
+use ipfs_kit_node::Node;
 
-pub const PREFIX: &str = "/routing/v1/";
+pub(super) const PREFIX: &str = "/routing/v1/";
 /// How long a lookup may take. Clients give up after 30 s.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long an answer without a result may be cached.
@@ -37,7 +34,7 @@ const HEADERS: [(HeaderName, &str); 4] = [
 /// An error, sent as plain text.
 type Refusal = (StatusCode, String);
 
-pub struct RoutingApi {
+pub(super) struct RoutingApi {
     node: Node,
     /// A DHT handle with its own limit of lookups, so that clients do not delay the node's lookups.
     dht: Dht,
@@ -45,7 +42,7 @@ pub struct RoutingApi {
 
 impl RoutingApi {
     /// Returns `None` for a node without a network.
-    pub fn new(node: &Node) -> Option<RoutingApi> {
+    pub(super) fn new(node: &Node) -> Option<RoutingApi> {
         Some(RoutingApi {
             dht: node.online().ok()?.net.dht().separate(),
             node: node.clone(),
@@ -53,7 +50,7 @@ impl RoutingApi {
     }
 
     /// Answers a request whose path begins with [`PREFIX`].
-    pub async fn respond(&self, request: &Parts, body: Body) -> Response {
+    pub(super) async fn respond(&self, request: &Parts, body: Body) -> Response {
         (HEADERS, self.route(request, body).await).into_response()
     }
 

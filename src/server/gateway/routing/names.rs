@@ -11,15 +11,15 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
+use ipfs_kit_base::{HasKind, Kind, PeerId, deny, time};
+use ipfs_kit_ipfs::{
+    names::{MAX_RECORD_BYTES, NameError, Record},
+    routing::http::records::IPNS_RECORD,
+};
+
 use super::{
     LOOKUP_TIMEOUT, MISS_TTL, Refusal, RoutingApi, cache_headers, http_date, lists, parse_peer,
     require_accept,
-};
-use crate::{
-    base::{HasKind, Kind, PeerId, time},
-    deny,
-    names::{MAX_RECORD_BYTES, NameError, Record},
-    routing::http::records::IPNS_RECORD,
 };
 
 /// How long a record without a TTL may be cached.

@@ -16,12 +16,11 @@ use futures::{
 use serde_json::{Value, json};
 use tokio_stream::wrappers::ReceiverStream;
 
+use ipfs_kit_base::{Cid, Multiaddr, PeerId};
+use ipfs_kit_ipfs::routing::http::records::{Filter, JSON, MAX_RECORDS, NDJSON, PeerRecord};
+use ipfs_kit_net::ProviderRecord;
+
 use super::{LOOKUP_TIMEOUT, MISS_TTL, Refusal, RoutingApi, cache_headers, lists, require_accept};
-use crate::{
-    base::{Cid, Multiaddr, PeerId},
-    net::ProviderRecord,
-    routing::http::records::{Filter, JSON, MAX_RECORDS, NDJSON, PeerRecord},
-};
 
 /// Providers searched for, before the filters. A stream may have all of them.
 const MAX_PROVIDERS: usize = 4 * MAX_RECORDS;

@@ -25,7 +25,7 @@ pub(super) struct BodyMeter {
 
 impl BodyMeter {
     /// Refuses a body that is announced as too long; one of unknown length fails at the limit.
-    pub fn attach(
+    pub(crate) fn attach(
         request: &mut Request,
         limit: Option<u64>,
     ) -> Result<Option<Arc<BodyMeter>>, Refusal> {
@@ -55,7 +55,7 @@ impl BodyMeter {
         Ok(Some(meter))
     }
 
-    pub fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), Refusal> {
         if self.read.load(Relaxed) > self.limit {
             Err(Refusal::TooLarge(self.limit))
         } else {

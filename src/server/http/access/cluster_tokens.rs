@@ -15,15 +15,15 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
+use ipfs_kit_base::{Kind, Role, Tasks, time};
+use ipfs_kit_cluster::{ClusterError, api_tokens::ApiTokenRecord};
+use ipfs_kit_member::Cluster;
+
 use super::{
     Grant, Scope, TokenError,
     credentials::{self, SecretHash},
     refusal::Refusal,
     tokens::{Origin, Token},
-};
-use crate::{
-    base::{Kind, Role, Tasks, time},
-    cluster::{Cluster, ClusterError, api_tokens::ApiTokenRecord},
 };
 
 /// The name of the token in `api.first_token_file`.
@@ -146,7 +146,7 @@ impl ClusterTokens {
     }
 
     /// All tokens; without a leader, those of the last copy.
-    pub async fn list(&self) -> Vec<Grant> {
+    pub(crate) async fn list(&self) -> Vec<Grant> {
         self.refresh().await;
         self.replica
             .borrow()
@@ -157,7 +157,7 @@ impl ClusterTokens {
     }
 
     /// Stores a token in the cluster's log and returns its secret.
-    pub async fn create(&self, grant: Grant) -> Result<String, TokenError> {
+    pub(crate) async fn create(&self, grant: Grant) -> Result<String, TokenError> {
         grant.check()?;
 
         let secret = super::new_secret();
@@ -169,7 +169,7 @@ impl ClusterTokens {
     }
 
     /// Revokes the token with this name or secret; `None` if there is none.
-    pub async fn revoke(&self, name: &str) -> Result<Option<Grant>, TokenError> {
+    pub(crate) async fn revoke(&self, name: &str) -> Result<Option<Grant>, TokenError> {
         let as_secret = credentials::hash(name.as_bytes());
         let is_match = |record: &ApiTokenRecord| record.name == name || record.sha256 == as_secret;
 

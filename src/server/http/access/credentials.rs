@@ -21,7 +21,7 @@ pub(super) fn secret(random: [u8; RANDOM_BYTES]) -> String {
 }
 
 /// Whether `text` has the form of a [`secret`], which keeps short passwords out.
-pub(super) fn is_secret(text: &str) -> bool {
+pub fn is_secret(text: &str) -> bool {
     text.strip_prefix(PREFIX).is_some_and(|digits| {
         HEXLOWER
             .decode(digits.as_bytes())

@@ -1,8 +1,8 @@
 //! Decides which requests reach their handlers: browser guards, tokens, scopes, rate and body
 //! limits, the checks of uploads, the audit log.
 //!
-//! Invariants: where tokens are required, no TCP caller is trusted for its address, because a proxy
-//! makes every caller look local; a request ends with its token; no secret is stored or logged.
+//! Invariants: only [`LocalCallers`] need no token, and none over TCP where tokens are required; a
+//! request ends with its token; no secret is stored or logged.
 //! Start reading at [`Access::serve`].
 
 mod audit;
@@ -29,24 +29,24 @@ use axum::{
 use serde_json::json;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
+use ipfs_kit_config::AccessOptions;
+use ipfs_kit_node::Node;
+use ipfs_kit_web::{Connection, LocalCallers, Remote};
+
 pub(crate) use audit::FormArgs;
-pub use credentials::redact;
+pub use credentials::{is_secret, redact};
 pub use scope::Scope;
 pub use token_file::read_token;
-pub(crate) use tokens::{Grant, TokenError};
+pub use tokens::{Grant, TokenError};
 pub use tokens::{Tokens, new_secret};
-pub(crate) use upload_checks::{ScannerFault, UploadChecks};
-pub(crate) use work::Work;
+pub(crate) use upload_checks::ScannerFault;
+pub use upload_checks::UploadChecks;
+pub use work::Work;
 
 use super::{
     guard::{self, Trust},
     reply,
     route::{Dialect, Input, RequestBody, Route},
-};
-use crate::{
-    config::AccessOptions,
-    node::Node,
-    web::{Connection, Remote},
 };
 use audit::AuditLog;
 use bodies::BodyMeter;
@@ -58,11 +58,11 @@ use upload_checks::Checker;
 /// How long a browser may cache the reply to a preflight request.
 const PREFLIGHT_TTL: Duration = Duration::from_secs(600);
 /// The path prefix of the routes that manage tokens.
-const AUTH_ROUTES: &str = "/api/v1/auth/";
+const AUTH_ROUTES: &str = "/api/v2/auth/";
 
 /// The sender of a request: a token, or a local caller that needs none.
 #[derive(Clone, Default)]
-pub(crate) struct Caller(Option<Arc<Token>>);
+pub struct Caller(Option<Arc<Token>>);
 
 impl Caller {
     /// The caller's token; `None` for a local caller.
@@ -77,7 +77,7 @@ impl Caller {
 
     /// Whether the caller's token is stored on this node alone, so that another member may have one
     /// of the same name.
-    pub fn is_of_this_node(&self) -> bool {
+    pub(crate) fn is_of_this_node(&self) -> bool {
         self.0
             .as_ref()
             .is_some_and(|token| token.origin == Origin::Node)
@@ -134,6 +134,7 @@ impl FromRequestParts<Node> for MaybeClusterTokens {
 /// The access rules of one API.
 pub struct Access {
     options: AccessOptions,
+    local_callers: LocalCallers,
     tokens: Tokens,
     cluster_tokens: Option<Arc<ClusterTokens>>,
     checker: Option<Arc<Checker>>,
@@ -185,6 +186,7 @@ impl Access {
         let audit = AuditLog::new(repo, node.tasks().clone());
         Access {
             checker: Checker::new(node, &options),
+            local_callers: LocalCallers::new(repo, !options.requires_token),
             options,
             tokens: Tokens::of(repo),
             cluster_tokens: None,
@@ -194,13 +196,18 @@ impl Access {
     }
 
     /// Whether tokens are required and there is none.
-    pub fn admits_no_one(&self) -> bool {
+    pub(crate) fn admits_no_one(&self) -> bool {
         self.options.requires_token
             && !self.tokens.any_is_valid()
             && !self
                 .cluster_tokens
                 .as_ref()
                 .is_some_and(|tokens| tokens.may_exist())
+    }
+
+    /// The callers that need no token.
+    pub fn local_callers(&self) -> LocalCallers {
+        self.local_callers.clone()
     }
 
     pub(crate) fn scanner_fault(&self) -> ScannerFault {
@@ -322,12 +329,16 @@ impl Access {
             };
         }
 
-        let is_owner = |uid| uid == 0 || uid == rustix::process::geteuid().as_raw();
-        match from {
-            _ if !self.options.requires_token => Ok(Caller(None)),
-            Some(Remote::Unix { uid: Some(uid) }) if is_owner(uid) => Ok(Caller(None)),
-            _ if header.is_some() => Err(Refusal::InvalidToken),
-            _ => Err(Refusal::NoToken),
+        let is_trusted = match from {
+            Some(remote) => self.local_callers.trusts(remote, headers).await,
+            // The request comes from this process.
+            None => !self.options.requires_token,
+        };
+        match header {
+            _ if is_trusted => Ok(Caller(None)),
+            Some(_) => Err(Refusal::InvalidToken),
+            None if self.options.requires_token => Err(Refusal::NoToken),
+            None => Err(Refusal::OtherAccount),
         }
     }
 
@@ -416,12 +427,13 @@ impl Access {
 
     /// The CORS layer for a request from a listed origin. It allows no ambient credentials: a page
     /// sends its token.
-    pub fn cors(&self, headers: &HeaderMap) -> Option<CorsLayer> {
+    pub(crate) fn cors(&self, headers: &HeaderMap) -> Option<CorsLayer> {
         let exposed = [
             "x-stream-output",
             "x-chunked-output",
             "x-content-length",
             "retry-after",
+            super::error::REVISION_HEADER,
         ];
         guard::has_listed_origin(headers, &self.options.origins).then(|| {
             CorsLayer::new()
@@ -471,7 +483,7 @@ pub(crate) fn fuzz(data: &[u8]) {
     let _ = (
         credentials::presented(data),
         tokens::decode(data),
-        crate::config::address::api_target(&text),
+        ipfs_kit_config::address::api_target(&text),
     );
     let secret = credentials::secret([7; 24]);
     assert!(!redact(&format!("{text}{secret}{text}")).contains(&secret));

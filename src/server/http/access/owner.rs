@@ -8,7 +8,7 @@ use std::{io, path::Path};
 use data_encoding::HEXLOWER;
 use tempfile::NamedTempFile;
 
-use crate::base::random;
+use ipfs_kit_base::random;
 
 const PREFIX: &str = "owner-";
 const SECRET_BYTES: usize = 16;
@@ -34,7 +34,7 @@ impl OwnerProof {
     }
 
     /// Consumes the proof with this secret. Returns whether there was one.
-    pub async fn redeem(repo: &Path, secret: &str) -> bool {
+    pub(crate) async fn redeem(repo: &Path, secret: &str) -> bool {
         let is_secret =
             secret.len() == 2 * SECRET_BYTES && secret.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_secret

@@ -14,7 +14,7 @@ pub(super) struct RateLimiter {
 
 impl RateLimiter {
     /// Counts a request unless it is over the limit.
-    pub fn admit(&mut self, per_second: NonZeroU32, now: Duration) -> bool {
+    pub(super) fn admit(&mut self, per_second: NonZeroU32, now: Duration) -> bool {
         let arrival_time = self.arrival_time.max(now) + Duration::from_secs(1) / per_second.get();
         let is_within = arrival_time <= now + BURST;
         if is_within {

@@ -8,7 +8,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{base::Kind, config::value::size, http::HttpError};
+use ipfs_kit_base::Kind;
+use ipfs_kit_config::value::size;
+
+use crate::http::HttpError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
@@ -19,6 +22,12 @@ pub(super) enum Refusal {
          IPFS_KIT_API_TOKEN or send `Authorization: Bearer TOKEN`"
     )]
     NoToken,
+    #[error(
+        "this API needs a token from other accounts and through proxies; have the daemon's user \
+         run `ipfs-kit auth create NAME --scope read,write`, and set IPFS_KIT_API_TOKEN or send \
+         `Authorization: Bearer TOKEN`"
+    )]
+    OtherAccount,
     #[error("the token is wrong, revoked or expired; see `ipfs-kit auth ls` on the node")]
     InvalidToken,
     #[error(
@@ -54,14 +63,16 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    pub fn status_and_kind(&self) -> (StatusCode, Kind) {
+    pub(crate) fn status_and_kind(&self) -> (StatusCode, Kind) {
         match self {
             Refusal::WebPage(_) | Refusal::Scope { .. } | Refusal::Unchecked(_) => {
                 (StatusCode::FORBIDDEN, Kind::Denied)
             }
             // On this kind, the clients of every release fall back to a plain add.
             Refusal::IncrementalUpload => (StatusCode::NOT_FOUND, Kind::NotFound),
-            Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),
+            Refusal::NoToken | Refusal::OtherAccount | Refusal::InvalidToken => {
+                (StatusCode::UNAUTHORIZED, Kind::Denied)
+            }
             Refusal::Unverified | Refusal::NotJoined => {
                 (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline)
             }
@@ -70,7 +81,7 @@ impl Refusal {
         }
     }
 
-    pub fn error(&self) -> HttpError {
+    pub(super) fn error(&self) -> HttpError {
         let (status, kind) = self.status_and_kind();
         HttpError::new(
             kind,
@@ -89,7 +100,7 @@ impl IntoResponse for Refusal {
 
         let headers = response.headers_mut();
         match self {
-            Refusal::NoToken | Refusal::InvalidToken => {
+            Refusal::NoToken | Refusal::OtherAccount | Refusal::InvalidToken => {
                 // Basic makes a browser ask for the token.
                 for challenge in [r#"Bearer realm="ipfs-kit""#, r#"Basic realm="ipfs-kit""#] {
                     headers.append(

@@ -2,11 +2,12 @@
 
 use std::{fs::File, io, path::Path};
 
+use ipfs_kit_base::text_file;
+
 use super::{
     TokenError,
     credentials::{self, SecretHash},
 };
-use crate::base::text_file;
 
 const MAX_BYTES: u64 = 16 * 1024;
 

@@ -17,15 +17,14 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use ipfs_kit_base::{HasKind, Kind, random, time};
+use ipfs_kit_cluster::ClusterError;
+use ipfs_kit_store::files;
+
 use super::{
     Scope,
     credentials::{self, SecretHash},
     rate::RateLimiter,
-};
-use crate::{
-    base::{self, HasKind, Kind, random, time},
-    cluster::ClusterError,
-    store::files,
 };
 
 const FILE: &str = "api-tokens.json";
@@ -173,7 +172,7 @@ pub(super) struct Token {
 }
 
 impl Token {
-    pub fn new(grant: Grant, origin: Origin) -> Arc<Token> {
+    pub(super) fn new(grant: Grant, origin: Origin) -> Arc<Token> {
         Arc::new(Token {
             grant,
             origin,
@@ -183,7 +182,7 @@ impl Token {
         })
     }
 
-    pub fn has_any(&self, scopes: &[Scope]) -> bool {
+    pub(crate) fn has_any(&self, scopes: &[Scope]) -> bool {
         self.grant
             .scopes
             .iter()
@@ -191,22 +190,22 @@ impl Token {
     }
 
     /// Counts a request unless it is over the limit.
-    pub fn admit(&self, per_second: NonZeroU32) -> bool {
+    pub(super) fn admit(&self, per_second: NonZeroU32) -> bool {
         self.limiter.lock().admit(per_second, time::since_boot())
     }
 
     /// Refuses the token from now on, and aborts its requests.
-    pub fn revoke(&self) {
+    pub(crate) fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Release);
         self.revocation.cancel();
     }
 
-    pub fn is_valid(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         !self.is_revoked.load(Ordering::Acquire) && !self.grant.has_expired()
     }
 
     /// Resolves when the token is revoked or expires.
-    pub async fn ended(&self) {
+    pub(super) async fn ended(&self) {
         let Some(end) = self.grant.expires_ms else {
             return self.revocation.cancelled().await;
         };
@@ -338,7 +337,7 @@ impl Tokens {
     }
 
     /// Revokes the token with this name or secret, and ends its requests.
-    pub async fn revoke(&self, name: String) -> Result<Grant, TokenError> {
+    pub(crate) async fn revoke(&self, name: String) -> Result<Grant, TokenError> {
         let revoking = self.with_file(move |store| {
             let mut requests = Vec::new();
             Ok((store.revoke(&name, &mut requests), requests))
@@ -355,7 +354,7 @@ impl Tokens {
         work: impl FnOnce(&Store) -> Result<T, TokenError> + Send + 'static,
     ) -> Result<T, TokenError> {
         let store = self.0.clone();
-        let done = base::spawn_blocking(move || {
+        let done = ipfs_kit_base::spawn_blocking(move || {
             let _writer = store.writer.lock();
             work(&store)
         });

@@ -3,34 +3,37 @@
 
 use std::collections::BTreeMap;
 
+use ipfs_kit_base::Kind;
+use ipfs_kit_cluster::model::{handlers::PROGRAM, spec::PIN_KIND};
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_jobs::Job;
+
 use super::{Caller, Scope};
-use crate::{
-    base::Kind,
-    cluster::model::{handlers::PROGRAM, spec::PIN_KIND},
-    http::HttpError,
-    jobs::Job,
-    registry::is_reference,
-};
+use crate::http::HttpError;
 
 /// The kinds whose results and logs reveal neither the bytes nor the names of their input. Any
 /// other kind may return its input.
 const CONTENT_FREE_KINDS: [&str; 5] = ["noop", "word-count", "dag-stat", "verify", PIN_KIND];
 
 /// The properties of a task that decide which scopes it needs.
-pub(crate) struct Work<'a> {
+pub struct Work<'a> {
     kind: &'a str,
     gets_content: bool,
 }
 
 impl<'a> Work<'a> {
-    pub fn of_task(kind: &'a str, has_input: bool, params: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn of_task(
+        kind: &'a str,
+        has_input: bool,
+        params: &BTreeMap<String, String>,
+    ) -> Self {
         Work {
             kind,
             gets_content: has_input || params.contains_key(PROGRAM),
         }
     }
 
-    pub fn of_stage(kind: &'a str) -> Self {
+    pub(crate) fn of_stage(kind: &'a str) -> Self {
         Work {
             kind,
             gets_content: true,
@@ -54,7 +57,7 @@ impl Caller {
     }
 
     /// Fails unless the caller may start this job.
-    pub fn check_job(&self, job: &Job) -> Result<(), HttpError> {
+    pub(crate) fn check_job(&self, job: &Job) -> Result<(), HttpError> {
         if job.push.is_some() {
             self.require(Scope::Write, "a job that pushes its result")?;
         }
@@ -72,7 +75,7 @@ impl Caller {
     }
 
     /// Fails unless the caller may learn the CID that the input of a task stands for.
-    pub fn check_input(&self, input: &str) -> Result<(), HttpError> {
+    pub(crate) fn check_input(&self, input: &str) -> Result<(), HttpError> {
         if is_reference(input) {
             self.require(Scope::Read, "a task on a dataset or a model")?;
         }
@@ -80,7 +83,7 @@ impl Caller {
     }
 
     /// Fails unless the caller may start or retry this work.
-    pub fn check_start(&self, work: &Work<'_>) -> Result<(), HttpError> {
+    pub(crate) fn check_start(&self, work: &Work<'_>) -> Result<(), HttpError> {
         if work.kind == PIN_KIND {
             self.require(Scope::Write, "a task of kind 'pin'")?;
         }
@@ -88,7 +91,7 @@ impl Caller {
     }
 
     /// Fails unless the caller may read the result and the log of this work.
-    pub fn check_results(&self, work: &Work<'_>) -> Result<(), HttpError> {
+    pub(crate) fn check_results(&self, work: &Work<'_>) -> Result<(), HttpError> {
         if !work.gets_content || CONTENT_FREE_KINDS.contains(&work.kind) {
             return Ok(());
         }

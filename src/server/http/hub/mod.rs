@@ -2,8 +2,10 @@
 //! with `HF_ENDPOINT`. They add no state.
 //!
 //! Invariant: only a folder that was read can say that a file is absent. The libraries cache that
-//! answer for the commit, so every other failure is a 503.
+//! answer for the commit, so every other failure is a 503. They also cache a commit's list of
+//! files, whatever the server, so a partial import gives neither under the Hub's commit.
 
+mod history;
 mod target;
 
 use axum::{
@@ -15,9 +17,14 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use http_range_header::parse_range_header;
 use serde::Deserialize;
 use serde_json::{Value, json};
+
+use ipfs_kit_base::{Cid, HasKind, Kind, cid, dag::DagPath, heavy};
+use ipfs_kit_datasets::{RegistryError, Version, is_commit};
+use ipfs_kit_ipfs::content::{Content, EntryKind, Selection, TreeEntry};
+use ipfs_kit_node::Node;
+use ipfs_kit_web::ranges;
 
 use self::target::{Action, Target, names_of};
 use super::{
@@ -26,17 +33,10 @@ use super::{
     params::Params,
     reply::{self, StreamType},
 };
-use crate::{
-    base::{Cid, HasKind, Kind, cid, heavy},
-    content::{Content, EntryKind, Selection, TreeEntry},
-    dag::DagPath,
-    node::Node,
-    registry::{RegistryError, Version, is_commit},
-};
 
 const PREFIX: &str = "/hf";
 /// The most files and folders of one reply, which is built in memory.
-const MAX_ENTRIES: usize = 500_000;
+const MAX_ENTRIES: usize = 1_000_000;
 const MAX_PATHS: usize = 1_000;
 
 /// The routes. Their paths are the Hub's, so they are not part of our OpenAPI document.
@@ -131,6 +131,8 @@ async fn serve(
         version.commit()
     };
 
+    let is_partial = !version.is_all_of(&commit);
+
     let answering = async {
         let files = Files {
             content: node.content(),
@@ -138,14 +140,43 @@ async fn serve(
         };
         match target.action {
             Action::Revision => files.revision(&version, &commit).await,
-            Action::Tree => files.tree(&target.path, &uri).await,
+            Action::Tree => {
+                let is_recursive = Params::of(&uri, false).flag("recursive");
+                let is_recursive = is_recursive.map_err(HttpError::for_hub)?.unwrap_or(false);
+                if is_partial && is_recursive && target.path.is_empty() {
+                    return Err(partial_import(&version));
+                }
+                files.tree(&target.path, is_recursive).await
+            }
             Action::PathsInfo => files.paths_info(&body).await,
             Action::Resolve => files.download(&target.path, &method, &headers).await,
+            Action::AuthCheck => Ok(StatusCode::OK.into_response()),
+            Action::Refs | Action::Commits => {
+                let log = node.registry().log(target.collection, &target.name).await?;
+                let reply = match target.action {
+                    Action::Refs => history::refs(&log, &version),
+                    _ => history::commits(&log, &version),
+                };
+                Ok(Json(reply).into_response())
+            }
         }
     };
     let mut response = Box::pin(answering).await.into_response();
-    set(response.headers_mut(), "x-repo-commit", &commit);
+
+    // Without the commit, the libraries do not remember a file as absent.
+    if !is_partial || response.status().is_success() {
+        set(response.headers_mut(), "x-repo-commit", &commit);
+    }
     response
+}
+
+fn partial_import(version: &Version) -> HubError {
+    let message = format!(
+        "version {0} of '{1}' may lack files of this commit; pass revision=\"{0}\", or import \
+         the commit again with all its files",
+        version.version, version.name
+    );
+    HubError::not_found("RevisionNotFound", message)
 }
 
 async fn look_up(node: &Node, method: &Method, uri: &Uri) -> Result<(Target, Version), HubError> {
@@ -283,10 +314,7 @@ impl Files<'_> {
         Ok(Json(reply).into_response())
     }
 
-    async fn tree(&self, folder: &[String], uri: &Uri) -> Result<Response, HubError> {
-        let is_recursive = Params::of(uri, false).flag("recursive");
-        let is_recursive = is_recursive.map_err(HttpError::for_hub)?.unwrap_or(false);
-
+    async fn tree(&self, folder: &[String], is_recursive: bool) -> Result<Response, HubError> {
         let listed = self.list(folder, is_recursive).await?;
         let described = listed.iter().map(|(path, entry)| describe(path, entry));
         Ok(Json(Vec::from_iter(described)).into_response())
@@ -332,15 +360,11 @@ impl Files<'_> {
         let asked = headers
             .get(header::RANGE)
             .and_then(|value| value.to_str().ok());
-        let asked = asked.and_then(|text| parse_range_header(text).ok());
-        let range = match asked.map(|ranges| ranges.validate(entry.size)) {
-            Some(Ok(ranges)) if ranges.len() == 1 => Some(*ranges[0].start()..*ranges[0].end() + 1),
-            Some(Err(_)) => {
-                let message = format!("the file has {} bytes", entry.size);
-                return Err(HubError::new(StatusCode::RANGE_NOT_SATISFIABLE, message));
-            }
-            _ => None,
-        };
+        let asked = ranges::requested(asked, entry.size).map_err(|_| {
+            let message = format!("the file has {} bytes", entry.size);
+            HubError::new(StatusCode::RANGE_NOT_SATISFIABLE, message)
+        })?;
+        let range = <[_; 1]>::try_from(asked).ok().map(|[range]| range);
         let sent = range.clone().unwrap_or(0..entry.size);
 
         let mut body = Body::empty();
@@ -362,7 +386,7 @@ impl Files<'_> {
         set(headers, "accept-ranges", "bytes");
         set(headers, "etag", &format!("\"{}\"", entry.cid));
         if let Some(range) = range {
-            let value = format!("bytes {}-{}/{}", range.start, range.end - 1, entry.size);
+            let value = ranges::content_range(&range, entry.size);
             set(headers, "content-range", &value);
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         }

@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use crate::registry::Collection;
+use ipfs_kit_datasets::Collection;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
@@ -12,6 +12,12 @@ pub(super) enum Action {
     PathsInfo,
     /// The bytes of a file.
     Resolve,
+    /// The aliases.
+    Refs,
+    /// The versions up to the revision.
+    Commits,
+    /// Whether the caller may read the name.
+    AuthCheck,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -26,7 +32,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Parses `api/KINDS/NAME[/ACTION/REVISION[/PATH]]` or `[datasets/]NAME/resolve/REVISION/PATH`.
-    pub fn parse(path: &str) -> Option<Target> {
+    pub(super) fn parse(path: &str) -> Option<Target> {
         let decoded = path.split('/').filter(|part| !part.is_empty()).map(|part| {
             let part = percent_decode_str(part).decode_utf8().ok()?;
             Some(part.into_owned())
@@ -41,7 +47,12 @@ impl Target {
             rest => (Collection::Model, false, rest),
         };
         let action_at = |position: usize| match (is_api, *rest.get(position)?) {
+            (true, "refs") if position + 1 == rest.len() => Some((position, Action::Refs)),
+            (true, "auth-check") if position + 1 == rest.len() => {
+                Some((position, Action::AuthCheck))
+            }
             _ if position + 1 == rest.len() => None,
+            (true, "commits") => Some((position, Action::Commits)),
             (true, "revision") => Some((position, Action::Revision)),
             (true, "tree") => Some((position, Action::Tree)),
             (true, "paths-info") => Some((position, Action::PathsInfo)),
@@ -51,6 +62,7 @@ impl Target {
 
         // The libraries allow names of one or two parts.
         let (name, action, revision, path) = match action_at(1).or_else(|| action_at(2)) {
+            Some((at, action)) if at + 1 == rest.len() => (&rest[..at], action, "main", &[][..]),
             Some((at, action)) => (&rest[..at], action, rest[at + 1], &rest[at + 2..]),
             None if is_api && (1..=2).contains(&rest.len()) => {
                 (rest, Action::Revision, "main", &[][..])
@@ -94,6 +106,8 @@ mod tests {
     fn names_have_one_or_two_parts() {
         for (path, expected) in [
             ("/api/models/net", "model net Revision main "),
+            ("/api/models/acme/net/refs", "model acme/net Refs main "),
+            ("/api/models/net/commits/3", "model net Commits 3 "),
             ("/api/models/acme/tree", "model acme/tree Revision main "),
             (
                 "/api/datasets/acme/pets/revision/3",
@@ -119,7 +133,7 @@ mod tests {
             "/",
             "/net",
             "/api/whoami-v2",
-            "/api/models/a/b/commits/main",
+            "/api/models/a/b/auth-check/write",
             "/a/resolve/%ff/b",
         ] {
             assert_eq!(read(path), None, "{path}");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
-use crate::base::CollectMap;
+use ipfs_kit_base::CollectMap;
 
 /// The subsystem names that users see, each with its tracing target prefix.
 const SUBSYSTEMS: &[(&str, &str)] = &[

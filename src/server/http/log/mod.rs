@@ -2,7 +2,7 @@
 //! are in `rpc::log`.
 
 mod levels;
-mod tail;
+pub mod tail;
 
 use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};

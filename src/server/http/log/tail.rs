@@ -14,8 +14,9 @@ use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::
 use tracing::{Event, Level, Subscriber, field::Field, level_filters::LevelFilter};
 use tracing_subscriber::{Layer, layer::Context};
 
+use ipfs_kit_base::time;
+
 use super::subsystems;
-use crate::base::time;
 
 /// The number of entries by which a reader may lag before it misses some.
 const QUEUE_CAPACITY: usize = 1024;

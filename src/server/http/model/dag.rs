@@ -142,7 +142,7 @@ pub struct CidFormatted {
 /// An item of `cid/bases`, `cid/codecs` and `cid/hashes`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub struct CodeAndName {
+pub(crate) struct CodeAndName {
     /// The code of the base, codec or hash function.
     pub code: u64,
     /// The name of the base, codec or hash function.

@@ -4,11 +4,10 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::dag::cids::CidText;
+use ipfs_kit_ipfs::content::{EntryKind, LsEntry};
+
 use super::files::{MODE_DIR, MODE_SYMLINK, go_mode};
-use crate::{
-    content::{EntryKind, LsEntry},
-    dag::cids::CidText,
-};
 
 /// Go's JSON for an unset time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";

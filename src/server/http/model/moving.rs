@@ -1,14 +1,12 @@
-//! Sans-IO: the frames of `/api/v1/repo/export`.
+//! Sans-IO: the frames of `/api/v2/repo/export`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-pub use crate::http::rest::repo::{ImportFrom, ImportRequest};
+use ipfs_kit_base::MAX_BLOCK_BYTES;
+use ipfs_kit_ipfs::content::repo_transfer::{ExportPiece, Exported, PinRow};
 
-use crate::{
-    base::MAX_BLOCK_BYTES,
-    content::repo_transfer::{ExportPiece, Exported, PinRow},
-};
+pub use crate::http::rest::repo::{ImportFrom, ImportRequest};
 
 /// The body of a JSON frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,8 +108,9 @@ pub fn fuzz(data: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_store::PinKind;
+
     use super::*;
-    use crate::store::PinKind;
 
     #[test]
     fn frames_are_decoded_from_any_pieces() {

@@ -1,4 +1,4 @@
-//! `/api/v1/history`: the daemon's totals of the last ten minutes, from which the dashboard draws
+//! `/api/v2/history`: the daemon's totals of the last ten minutes, from which the dashboard draws
 //! its charts.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -9,13 +9,13 @@ use parking_lot::{Mutex, MutexGuard};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::{alongside, time},
-    cluster::{Cluster, TaskState},
-    http::{HttpError, params::Params, serving::Daemon},
-    net::Traffic,
-    node::Node,
-};
+use ipfs_kit_base::{alongside, time};
+use ipfs_kit_cluster::TaskState;
+use ipfs_kit_member::Cluster;
+use ipfs_kit_net::Traffic;
+use ipfs_kit_node::Node;
+
+use crate::http::{HttpError, params::Params, serving::Daemon};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SAMPLES: usize = 600;

@@ -6,9 +6,9 @@
 
 mod history;
 mod operations;
-mod readiness;
+pub mod readiness;
 mod samples;
-mod settling;
+pub mod settling;
 
 use std::sync::Arc;
 
@@ -21,7 +21,11 @@ use axum::{
 use serde_json::json;
 use tokio::net::TcpListener;
 
-pub(crate) use history::History;
+use ipfs_kit_base::Kind;
+use ipfs_kit_node::Node;
+use ipfs_kit_web::{Server, ServerOptions};
+
+pub use history::History;
 pub(super) use operations::{BodySize, OperationMetrics};
 pub(crate) use readiness::Readiness;
 pub use readiness::Ready;
@@ -30,11 +34,6 @@ pub use settling::Settled;
 use super::{
     HttpError, Route, Scope, rest,
     serving::{Daemon, Serving},
-};
-use crate::{
-    base::Kind,
-    node::Node,
-    web::{self, Server, ServerOptions},
 };
 
 /// The monitor's connection limit. Probes and scrapers are few, and the API needs the descriptors.
@@ -71,7 +70,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .bytes("application/openmetrics-text"),
         Route::get(
-            "/api/v1/history",
+            "/api/v2/history",
             Scope::Read,
             "Show traffic, storage and tasks of the last ten minutes",
             history::show,
@@ -90,7 +89,7 @@ pub fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
         serving: serving.clone(),
         acceptor: 0,
     };
-    let handler = web::handler(move |request, _| {
+    let handler = ipfs_kit_web::handler(move |request, _| {
         respond(request.into_parts().0, handler_node.clone(), daemon.clone())
     });
 

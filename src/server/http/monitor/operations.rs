@@ -66,7 +66,7 @@ impl Default for OperationMetrics {
 
 impl OperationMetrics {
     /// The operation of all requests to the gateway.
-    pub const GATEWAY: &'static str = "gateway";
+    pub(crate) const GATEWAY: &'static str = "gateway";
 
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(

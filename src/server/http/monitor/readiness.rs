@@ -9,8 +9,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use ipfs_kit_base::time;
+use ipfs_kit_cluster::ClusterError;
+use ipfs_kit_node::Node;
+
 use super::settling::SettlingProbe;
-use crate::{base::time, cluster::ClusterError, node::Node};
 
 /// How long a verdict is cached, so that callers without a token cannot keep the leader busy.
 const VERDICT_TTL: Duration = Duration::from_millis(100);

@@ -6,11 +6,10 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::{
-    http::{rest::process, serving::Serving},
-    net::Traffic,
-    node::Node,
-};
+use ipfs_kit_net::Traffic;
+use ipfs_kit_node::Node;
+
+use crate::http::{rest::process, serving::Serving};
 
 /// Renders these metrics as OpenMetrics text, without the final `# EOF` line.
 pub(super) fn text(node: &Node, serving: Option<&Serving>, is_ready: bool) -> String {
@@ -22,7 +21,7 @@ pub(super) fn text(node: &Node, serving: Option<&Serving>, is_ready: bool) -> St
         "Processor time",
         ConstCounter::new(process::cpu_seconds()),
     );
-    if let Some(bytes) = crate::base::platform::resident_bytes() {
+    if let Some(bytes) = ipfs_kit_base::platform::resident_bytes() {
         registry.register(
             "process_resident_memory_bytes",
             "Resident memory",

@@ -7,10 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
-use crate::{
-    cluster::{ClusterError, rollout::Settling},
-    node::Node,
-};
+use ipfs_kit_cluster::ClusterError;
+use ipfs_kit_member::rollout::Settling;
+use ipfs_kit_node::Node;
 
 /// How long a probe waits for the leader. A later response is kept for the next probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,7 +31,7 @@ pub(super) struct SettlingProbe {
 }
 
 impl SettlingProbe {
-    pub async fn check(&self, node: &Node) -> Result<(), &'static str> {
+    pub(super) async fn check(&self, node: &Node) -> Result<(), &'static str> {
         let Some(online) = node
             .online()
             .ok()
@@ -74,10 +73,6 @@ fn reason_of(response: &Result<Settling, ClusterError>) -> Option<&'static str> 
             "pins lack copies; `ipfs-kit cluster status` shows causes such as a full disk. A lost \
              member's copies are replaced after `pins.repair_delay`, or immediately after \
              `ipfs-kit cluster rm`"
-        }
-        Err(ClusterError::Outdated { .. }) => {
-            "the leader runs an earlier release, which cannot confirm the copies; upgrade the \
-             masters"
         }
         Err(_) => "the leader has not confirmed the copies",
     })

@@ -44,7 +44,7 @@ fn routes(document: &Value) -> String {
 }
 
 fn row(document: &Value, route: &Route) -> String {
-    let path = route.paths().last().unwrap();
+    let path = route.path;
     let operation = &document["paths"][&path][route.method.as_str().to_lowercase()];
     let cells = [
         format!("`{} {path}`", route.method),

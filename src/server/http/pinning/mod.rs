@@ -11,15 +11,16 @@ use axum::{
 
 use serde_json::json;
 
-use super::{Caller, HttpError, Route, Scope, access::redact, error, params::Params, rest};
-use crate::{
-    base::Kind,
-    node::Node,
+use ipfs_kit_base::Kind;
+use ipfs_kit_node::{
+    Node,
     pinning::{
         Account,
         wire::{Failure, FailureReason, Pin, PinResults, PinStatus},
     },
 };
+
+use super::{Caller, HttpError, Route, Scope, access::redact, error, params::Params, rest};
 
 const PINS_PATH: &str = "/pinning/pins";
 const REQUEST_PATH: &str = "/pinning/pins/{requestid}";

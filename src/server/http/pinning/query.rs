@@ -2,12 +2,11 @@
 
 use jiff::Timestamp;
 
-use crate::{
-    base::cid,
-    cluster::catalog::{Labels, NameMatch, RequestQuery, RequestState},
-    http::{HttpError, params::Params},
-    pinning::wire::{MAX_CIDS, MAX_LIMIT, RequestStatus, STATUSES},
-};
+use ipfs_kit_base::cid;
+use ipfs_kit_member::catalog::{Labels, NameMatch, RequestQuery, RequestState};
+use ipfs_kit_node::pinning::wire::{MAX_CIDS, MAX_LIMIT, RequestStatus, STATUSES};
+
+use crate::http::{HttpError, params::Params};
 
 pub(super) const MATCHES: &[&str] = &["exact", "iexact", "partial", "ipartial"];
 const DEFAULT_LIMIT: usize = 10;

@@ -1,4 +1,4 @@
-//! `/api/v1/auth/tokens`: creates, lists and revokes the tokens of this node's API and of its
+//! `/api/v2/auth/tokens`: creates, lists and revokes the tokens of this node's API and of its
 //! cluster.
 
 use std::num::{NonZeroU32, NonZeroU64};
@@ -8,14 +8,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use ipfs_kit_base::{Kind, OrderBy, time};
+use ipfs_kit_node::Node;
+
 use super::Json;
-use crate::{
-    base::{Kind, OrderBy, time},
-    http::{
-        Caller, HttpError, Route, Scope,
-        access::{Grant, MaybeClusterTokens, TokenError, Tokens},
-    },
-    node::Node,
+use crate::http::{
+    Caller, HttpError, Route, Scope,
+    access::{Grant, MaybeClusterTokens, TokenError, Tokens},
 };
 
 /// The longest lifetime: a hundred years.
@@ -25,21 +24,21 @@ const MAX_TTL_SECONDS: u64 = 100 * 365 * 24 * 3600;
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::post(
-            "/api/v1/auth/tokens",
+            "/api/v2/auth/tokens",
             Scope::Admin,
             "Create an API token",
             create,
         )
         .note("Only this reply has the secret, in `token`."),
         Route::get(
-            "/api/v1/auth/tokens",
+            "/api/v2/auth/tokens",
             Scope::Admin,
             "List the API tokens",
             list,
         )
         .unaudited(),
         Route::post(
-            "/api/v1/auth/tokens/revoke",
+            "/api/v2/auth/tokens/revoke",
             Scope::Admin,
             "Revoke an API token and end its requests",
             revoke,

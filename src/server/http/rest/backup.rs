@@ -9,22 +9,21 @@ use axum::{
 use futures::StreamExt;
 use serde::de::DeserializeOwned;
 
-use super::uploads::{refusal, refusal_of_step};
-use crate::{
-    base::{cbor, heavy},
-    http::{
-        HttpError, Route, Scope,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::{
-        Node,
-        backup::{RestoreCall, RestoreReply},
-    },
+use ipfs_kit_base::{cbor, heavy};
+use ipfs_kit_node::{
+    Node,
+    backup::{RestoreCall, RestoreReply},
 };
 
-pub(in crate::http) const BACKUP_STEP: &str = "/api/v2/cluster/backup/step";
-pub(in crate::http) const RESTORE_STEP: &str = "/api/v2/cluster/restore/step";
+use super::uploads::{refusal, refusal_of_step};
+use crate::http::{
+    HttpError, Route, Scope,
+    params::Params,
+    reply::{self, StreamType},
+};
+
+pub const BACKUP_STEP: &str = "/api/v2/cluster/backup/step";
+pub const RESTORE_STEP: &str = "/api/v2/cluster/restore/step";
 const MAX_STEP_BYTES: usize = 64 << 20;
 
 pub(super) fn rows() -> Vec<Route> {

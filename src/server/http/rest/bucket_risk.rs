@@ -3,11 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, PeerId};
+use ipfs_kit_member::Cluster;
+
 use super::cluster_pins::CopyReply;
-use crate::{
-    base::{Cid, PeerId},
-    cluster::Cluster,
-};
 
 /// The maximum number of members listed in a note.
 const MAX_NAMED: usize = 5;

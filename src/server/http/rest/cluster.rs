@@ -1,4 +1,4 @@
-//! `/api/v1/cluster`: creates a cluster, shows its state and issues join tokens.
+//! `/api/v2/cluster`: creates a cluster, shows its state and issues join tokens.
 
 use std::time::Duration;
 
@@ -8,32 +8,35 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Json;
-use crate::{
-    base::{Role, time},
-    cluster::{
-        Alert, AlertEvent, ClusterError, ClusterStatus, Timing, Token,
-        model::view::ShownState,
-        plan::{alerts::affects_health, resources::MemberResources},
-        problems,
-        tokens::TokenRecord,
-    },
-    http::{HttpError, params::Params, reply},
-    node::Node,
+use ipfs_kit_base::{Role, time};
+use ipfs_kit_cluster::{
+    Alert, ClusterError, ClusterStatus, Timing, Token,
+    model::{alerts::affects_health, resources::MemberResources, view::ShownState},
+    problems,
+    tokens::TokenRecord,
 };
+use ipfs_kit_member::AlertEvent;
+use ipfs_kit_node::Node;
+
+use super::Json;
+use crate::http::{HttpError, params::Params, reply};
 
 /// Default lifetime of a token.
 const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// The request body of `POST /api/v1/cluster/init`.
+/// The request body of `POST /api/v2/cluster/init`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InitRequest {
     /// Raft's timers: `lan` or `wan`; by default `lan`.
     pub timing: Option<String>,
+    /// Whether only members get the cluster's content; by default they do, unless the node's
+    /// setting `cluster.private` is false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub private: Option<bool>,
 }
 
-/// The request body of `POST /api/v1/cluster/token`.
+/// The request body of `POST /api/v2/cluster/token`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
@@ -58,7 +61,7 @@ pub struct TokenReply {
     pub cluster: String,
 }
 
-/// The request body of `POST /api/v1/cluster/token/revoke`.
+/// The request body of `POST /api/v2/cluster/token/revoke`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
@@ -122,7 +125,7 @@ pub struct AlertReply {
     /// `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
     /// `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
     /// `name-duplicated`, `members-stranded`, `privacy-gap`, `deletions-paused`, `clock-jumped`,
-    /// `pins-in-one-zone`, `pins-forgotten` or `no-leader`
+    /// `pins-in-one-zone`, `pins-forgotten`, `kind-missing`, `cluster-duplicated` or `no-leader`
     pub name: String,
     /// Peer ID of the affected member; null if the alert concerns the whole cluster
     pub peer: Option<String>,
@@ -280,7 +283,7 @@ impl MemberReply {
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
-pub(super) fn timing_of(request: &InitRequest) -> Result<Timing, HttpError> {
+fn timing_of(request: &InitRequest) -> Result<Timing, HttpError> {
     match request.timing.as_deref() {
         None | Some("lan") => Ok(Timing::LAN),
         Some("wan") => Ok(Timing::WAN),
@@ -296,8 +299,11 @@ pub async fn init(
     Json(request): Json<InitRequest>,
 ) -> Reply<StatusReply> {
     let timing = timing_of(&request)?;
-    node.online()?.cluster.check_may_init()?;
-    let status = node.online()?.cluster.init_with(timing).await?;
+    let online = node.online()?;
+    online.cluster.check_may_init()?;
+
+    let privacy = super::privacy::of_new_cluster(online, request.private)?;
+    let status = online.cluster.init_as(timing, privacy).await?;
     Ok(axum::Json(status_reply(status)))
 }
 
@@ -308,7 +314,7 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     let feature_level = cluster.feature_level().await?;
 
     let mut found = cluster.problems_of(&status).await;
-    // The leader knows of more problems. Masters of earlier versions have no alerts.
+    // The leader knows of more problems.
     if status.leader.is_some() {
         let alerts = cluster.alerts_at_once().await.into_iter();
         found.extend(alerts.filter(|alert| affects_health(alert, &status.members)));
@@ -370,7 +376,7 @@ pub async fn tokens(State(node): State<Node>) -> Reply<TokensReply> {
 }
 
 /// Revokes a join token.
-pub async fn revoke_token(
+pub(crate) async fn revoke_token(
     State(node): State<Node>,
     Json(request): Json<RevokeRequest>,
 ) -> Reply<ListedToken> {
@@ -415,7 +421,7 @@ pub async fn alerts(State(node): State<Node>) -> Reply<AlertsReply> {
 }
 
 /// The alerts as they open and close, for as long as the request lasts.
-pub async fn alert_events(
+pub(crate) async fn alert_events(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Response<Body>, HttpError> {

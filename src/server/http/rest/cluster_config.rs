@@ -1,19 +1,18 @@
-//! `/api/v1/cluster/config`: the settings of the cluster, their changes, and the votes on them.
+//! `/api/v2/cluster/config`: the settings of the cluster, their changes, and the votes on them.
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Json;
-use crate::{
-    cluster::settings::{
-        ClusterSetting, ClusterSettings,
-        document::{Change, Proposal, VoteResult},
-        own_unit,
-    },
-    http::HttpError,
-    node::Node,
+use ipfs_kit_cluster::settings::{
+    ClusterSetting, ClusterSettings,
+    document::{Change, Proposal, VoteResult},
+    own_unit,
 };
+use ipfs_kit_node::Node;
+
+use super::Json;
+use crate::http::HttpError;
 
 /// The request body of the routes that change a setting or propose it.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -25,7 +24,7 @@ pub struct SettingRequest {
     pub value: String,
 }
 
-/// The request body of `POST /api/v1/cluster/config/vote`.
+/// The request body of `POST /api/v2/cluster/config/vote`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VoteRequest {
@@ -35,7 +34,7 @@ pub struct VoteRequest {
     pub agree: bool,
 }
 
-/// The request body of `POST /api/v1/cluster/config/rollback`.
+/// The request body of `POST /api/v2/cluster/config/rollback`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
@@ -248,7 +247,7 @@ pub async fn history(State(node): State<Node>) -> Reply<HistoryReply> {
 }
 
 /// Restores the values of an earlier revision.
-pub async fn rollback(
+pub(crate) async fn rollback(
     State(node): State<Node>,
     Json(request): Json<RollbackRequest>,
 ) -> Reply<RollbackReply> {

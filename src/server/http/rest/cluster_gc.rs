@@ -1,14 +1,12 @@
-//! `/api/v1/cluster/gc`: garbage collection on all members.
+//! `/api/v2/cluster/gc`: garbage collection on all members.
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    cluster::ClusterError,
-    http::{HttpError, Route, Scope, params::Params},
-    node::Node,
-};
+use ipfs_kit_node::Node;
+
+use crate::http::{HttpError, Route, Scope, params::Params};
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterGcReply {
@@ -43,7 +41,7 @@ pub struct UncollectedMember {
 
 pub(super) fn row() -> Route {
     Route::post(
-        "/api/v1/cluster/gc",
+        "/api/v2/cluster/gc",
         Scope::Admin,
         "Collect garbage on all masters and workers",
         collect,
@@ -69,8 +67,6 @@ async fn collect(
                 cluster.release_forgotten(peer, &roots).await.is_err()
             }
             Ok(roots) => !roots.is_empty(),
-            // An earlier release deletes them in every collection.
-            Err(ClusterError::Outdated { .. }) => false,
             Err(_) => deletes_forgotten,
         };
         if keeps_some {

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/pins`: what the cluster pins, and where the copies are.
+//! `/api/v2/cluster/pins`: what the cluster pins, and where the copies are.
 
 use std::time::Duration;
 
@@ -6,32 +6,27 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, Kind};
+use ipfs_kit_cluster::{CopyFailure, PinState, PinStatus, Pool, ReplicaState, state::PinId};
+use ipfs_kit_member::{Cluster, catalog::PinDetails};
+use ipfs_kit_node::Node;
+
 use super::{
-    Json,
     bucket_risk::{self, BucketRisk},
     invalid_cursor,
     pin_catalog::{self, EntryReply},
+    pin_changes,
     pin_parts::PartsReply,
 };
-use crate::{
-    base::{Cid, Kind, cid},
-    cluster::{
-        catalog::PinDetails,
-        holds::StrongerPin,
-        replication::{PinState, PinStatus, Pool, ReplicaState},
-        state::PinId,
-    },
-    http::{HttpError, Route, Scope, params::Params, paths},
-    node::Node,
-};
+use crate::http::{Caller, HttpError, Route, Scope, params::Params, paths};
 
 /// The longest wait for copies.
 const MAX_WAIT: Duration = Duration::from_secs(600);
-/// How often the copies are counted during a wait.
+/// The pause before a wait continues that has ended with too few copies.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The request body of the routes that change pins.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PinsRequest {
     /// The roots.
@@ -46,13 +41,22 @@ pub struct PinsRequest {
 
 impl PinsRequest {
     pub(super) fn pool(&self) -> Result<Pool, HttpError> {
-        match (self.copies, self.min_copies.or(self.max_copies)) {
-            (Some(target), _) => Ok(Pool::new(self.min_copies, target, self.max_copies)?),
-            (None, None) => Ok(Pool::default()),
-            (None, Some(_)) => Err(HttpError::invalid(
-                "`min_copies` and `max_copies` require `copies`",
-            )),
-        }
+        pool_of(self.copies, self.min_copies, self.max_copies)
+    }
+}
+
+/// The pool with these numbers of copies; the default one without any.
+pub(super) fn pool_of(
+    target: Option<u8>,
+    min: Option<u8>,
+    max: Option<u8>,
+) -> Result<Pool, HttpError> {
+    match (target, min.or(max)) {
+        (Some(target), _) => Ok(Pool::new(min, target, max)?),
+        (None, None) => Ok(Pool::default()),
+        (None, Some(_)) => Err(HttpError::invalid(
+            "`min_copies` and `max_copies` require `copies`",
+        )),
     }
 }
 
@@ -66,7 +70,6 @@ pub struct ClusterPinsReply {
     pub next: Option<String>,
     /// Effects of a change that the caller may not expect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub notes: Vec<String>,
 }
 
@@ -88,6 +91,9 @@ pub struct ReplicasReply {
     pub cid: String,
     /// Whether at least the minimum of copies is complete
     pub replicated: bool,
+    /// Whether the target of copies is complete, or after a wait as many as the live members can
+    /// hold
+    pub copied: bool,
     /// How many copies are complete, on members that can be reached
     pub complete: usize,
     /// The pin's minimum number of copies
@@ -99,14 +105,11 @@ pub struct ReplicasReply {
     /// Up to 100 pins that keep this CID. One with another CID was updated, and keeps this CID
     /// until the new one is copied
     #[serde(default)]
-    #[doc(hidden)]
     pub entries: Vec<EntryReply>,
     /// The parts of a large pin that is spread over members; absent for other pins
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub parts: Option<PartsReply>,
     #[serde(flatten)]
-    #[doc(hidden)]
     pub risk: BucketRisk,
 }
 
@@ -127,18 +130,15 @@ pub struct CopyReply {
 }
 
 impl CopyReply {
-    #[doc(hidden)]
     pub fn state(&self) -> ReplicaState {
         ReplicaState::from_name(&self.state)
     }
 
-    #[doc(hidden)]
     pub fn is_pinned(&self) -> bool {
         self.state() == ReplicaState::Pinned
     }
 
     /// The text that follows the copy's state in a status line.
-    #[doc(hidden)]
     pub fn remarks(&self) -> String {
         let buckets = self.buckets.as_ref().filter(|buckets| !buckets.is_empty());
         let buckets = buckets.map(|buckets| format!(", depends on {}", buckets.join(" and ")));
@@ -150,6 +150,8 @@ impl CopyReply {
 impl From<PinStatus> for ReplicasReply {
     fn from(status: PinStatus) -> Self {
         let complete = status.complete();
+        let replicated = complete >= status.min as usize;
+        let copied = replicated && status.has_all_copies();
         let copies = status.replicas.into_iter().map(|copy| CopyReply {
             peer: copy.peer.to_string(),
             state: copy.state,
@@ -160,7 +162,8 @@ impl From<PinStatus> for ReplicasReply {
 
         ReplicasReply {
             cid: status.cid.to_string(),
-            replicated: complete >= status.min as usize,
+            replicated,
+            copied,
             complete,
             min: status.min,
             target: status.target,
@@ -186,6 +189,23 @@ impl ReplicasReply {
         reply.risk.notes.extend(zone_note);
         reply
     }
+
+    /// The number of holders that lack the space for the pin, if no other holder can still copy it.
+    pub fn full_holders(&self) -> Option<usize> {
+        let mut full = 0;
+        for copy in &self.copies {
+            match (copy.state(), &copy.reason) {
+                (ReplicaState::Failed, Some(reason))
+                    if CopyFailure::from_reason(reason).is_out_of_space =>
+                {
+                    full += 1
+                }
+                (ReplicaState::Pinned, _) | (ReplicaState::Away, None) => {}
+                _ => return None,
+            }
+        }
+        (full > 0).then_some(full)
+    }
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
@@ -194,7 +214,7 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/cluster/pins",
+            "/api/v2/cluster/pins",
             Scope::Read,
             "List the cluster's pins",
             pin_catalog::list,
@@ -225,40 +245,46 @@ pub(super) fn rows() -> Vec<Route> {
             PinState::NAMES,
             "Only the pins in this state; pages before the last may be empty",
         )
-        .note("The last page has no `next`."),
+        .note("The last page has no `next`.")
+        .note("With `details`, a CID occurs once for each of its users' pins, all in one page."),
         Route::post(
-            "/api/v1/cluster/pins",
+            "/api/v2/cluster/pins",
             Scope::Write,
             "Pin DAGs in the cluster",
-            pin_catalog::add,
+            pin_changes::add,
         )
         .note(
             "Replies with the same `cids` once they are in the cluster's log, as \
              `cluster pin add`.",
-        ),
+        )
+        .note("An add never renames, shortens or weakens a pin."),
         Route::post(
-            "/api/v1/cluster/pins/rm",
+            "/api/v2/cluster/pins/rm",
             Scope::Write,
             "Remove pins from the cluster",
-            pin_catalog::remove,
+            pin_changes::remove,
         )
         .note("Replies with the same `cids` once the removal is in the cluster's log.")
+        .note(
+            "Without options it removes the caller's own pins. It replies with 409, and removes \
+             nothing, if a CID is pinned only by others, or if the choice is ambiguous.",
+        )
         .note("An `/ipns/` path removes the pin that follows it."),
         Route::post(
-            "/api/v1/cluster/pins/update",
+            "/api/v2/cluster/pins/update",
             Scope::Write,
-            "Move a pin to another CID",
-            pin_catalog::update,
+            "Change a pin's details, or move it to another CID",
+            pin_changes::update,
         )
         .note("As `cluster pin update`."),
         Route::post(
-            "/api/v1/cluster/pins/import",
+            "/api/v2/cluster/pins/import",
             Scope::Write,
             "Add pins that each have their own details",
-            pin_catalog::import,
+            pin_changes::import,
         ),
         Route::get(
-            "/api/v1/cluster/pins/status",
+            "/api/v2/cluster/pins/status",
             Scope::Read,
             "Show where the copies of a pin are",
             status,
@@ -268,11 +294,15 @@ pub(super) fn rows() -> Vec<Route> {
         .required()
         .number(
             "wait_ms",
-            "How long to wait for its minimum of copies; with it, no buckets are looked up",
+            "How long to wait until it is `copied`; with it, no buckets are looked up",
+        )
+        .note(
+            "While a caller with the scope `write` waits, live members stand in for holders that \
+             are away.",
         )
         .note("As `cluster pin status`."),
         Route::post(
-            "/api/v1/cluster/pins/recover",
+            "/api/v2/cluster/pins/recover",
             Scope::Write,
             "Retry failed copies",
             recover,
@@ -281,60 +311,6 @@ pub(super) fn rows() -> Vec<Route> {
         super::cluster_gc::row(),
         super::ok_to_stop::row(),
     ]
-}
-
-fn cids(request: &PinsRequest) -> Result<Vec<Cid>, HttpError> {
-    request
-        .cids
-        .iter()
-        .map(|text| Ok(cid::parse(text)?))
-        .collect()
-}
-
-/// Pins DAGs in the cluster; answers once the pins are in the log.
-pub async fn add(
-    State(node): State<Node>,
-    Json(mut request): Json<PinsRequest>,
-) -> Reply<ClusterPinsReply> {
-    let cluster = &node.online()?.cluster;
-    paths::replace_references(&node, request.cids.iter_mut().collect()).await?;
-    let pool = request.pool()?;
-    let roots = cids(&request)?;
-
-    let stronger = cluster.stronger_pins(&roots, pool).await?;
-    cluster.pin_add_to(pool, roots).await?;
-
-    let notes = stronger.into_iter().map(|pin| {
-        let StrongerPin {
-            cid,
-            copies,
-            protected_as,
-        } = pin;
-        match protected_as {
-            Some(name) => format!(
-                "the pin '{name}' of {cid} keeps its {copies} copies; pass its `--name` to lower \
-                 that number"
-            ),
-            None => format!(
-                "the pin of {cid} had {copies} copies and now has fewer; `--copies {copies}` \
-                 restores them"
-            ),
-        }
-    });
-    Ok(axum::Json(ClusterPinsReply {
-        cids: request.cids,
-        next: None,
-        notes: notes.collect(),
-    }))
-}
-
-/// Removes pins from the cluster.
-pub async fn remove(
-    State(node): State<Node>,
-    Json(request): Json<PinsRequest>,
-) -> Reply<ClusterPinsReply> {
-    node.online()?.cluster.pin_remove(cids(&request)?).await?;
-    Ok(axum::Json(ClusterPinsReply::new(request.cids, None)))
 }
 
 pub(super) fn state(params: &Params) -> Result<Option<PinState>, HttpError> {
@@ -393,20 +369,12 @@ async fn find_pin(node: &Node, root: Cid) -> Result<Option<PinDetails>, HttpErro
     }
 }
 
-/// The spelling of a root that the cluster pins: its own, unless only the other one is pinned.
-pub(super) async fn pinned_spelling(node: &Node, root: Cid) -> Result<Cid, HttpError> {
-    let cluster = &node.online()?.cluster;
-    let Some(other) = paths::other_spelling(&root) else {
-        return Ok(root);
-    };
-
-    let is_other = Box::pin(cluster.pin_status(other)).await?.is_some()
-        && Box::pin(cluster.pin_status(root)).await?.is_none();
-    Ok(if is_other { other } else { root })
-}
-
 /// Where the copies of a pin are.
-pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasReply> {
+pub(super) async fn status(
+    State(node): State<Node>,
+    caller: Caller,
+    params: Params,
+) -> Reply<ReplicasReply> {
     let cluster = &node.online()?.cluster;
     let text = params
         .text("cid")
@@ -449,18 +417,34 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
 
     let poll = async || details().await.map(ReplicasReply::detailed);
     let waiting = async {
+        let root = details().await?.status.cid;
         loop {
-            let reply = poll().await?;
-            if reply.replicated {
+            let has_enough = has_enough_copies(cluster, root, caller.has(Scope::Write)).await;
+            let mut reply = poll().await?;
+            reply.copied = has_enough && reply.replicated;
+            if reply.copied || reply.full_holders().is_some() {
                 return Ok(reply);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    match tokio::time::timeout(Duration::from_millis(wait_ms).min(MAX_WAIT), waiting).await {
-        Ok(reply) => reply.map(axum::Json),
-        // The current status shows the reason.
-        Err(_) => poll().await.map(axum::Json),
+
+    let wait = Duration::from_millis(wait_ms).min(MAX_WAIT);
+    if !wait.is_zero()
+        && let Ok(reply) = tokio::time::timeout(wait, Box::pin(waiting)).await
+    {
+        return reply.map(axum::Json);
+    }
+    // The current status shows the reason.
+    poll().await.map(axum::Json)
+}
+
+/// Waits for as many copies as the live members can hold. The status tells why there is none.
+async fn has_enough_copies(cluster: &Cluster, root: Cid, may_write: bool) -> bool {
+    if may_write {
+        Box::pin(cluster.wait_for_target(root)).await.is_ok()
+    } else {
+        Box::pin(cluster.wait_for_copies(root)).await.is_ok()
     }
 }
 

@@ -1,15 +1,14 @@
-//! `/api/v1/stat`: the type and size of a block.
+//! `/api/v2/stat`: the type and size of a block.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    http::{HttpError, params::Params, rpc},
-    node::Node,
-};
+use ipfs_kit_node::Node;
 
-/// One block, by `/api/v1/stat`.
+use crate::http::{HttpError, params::Params, rpc};
+
+/// One block, by `/api/v2/stat`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatReply {
     /// CID of the block

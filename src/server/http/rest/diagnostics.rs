@@ -9,16 +9,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::Json;
-use crate::{
-    base::{Cid, Kind, cid},
-    content::mfs::{FilesEntry, FilesPath},
-    http::{HttpError, Route, Scope, params::Params, paths, serving::Daemon},
-    node::{
-        Node,
-        diagnostics::{Backend, Benchmark, BenchmarkOptions, ContentRoute, RouteStats},
-    },
+use ipfs_kit_base::{Cid, Kind, cid};
+use ipfs_kit_ipfs::content::mfs::{FilesEntry, FilesPath};
+use ipfs_kit_node::{
+    Node,
+    diagnostics::{Backend, Benchmark, BenchmarkOptions, ContentRoute, RouteStats},
 };
+
+use super::Json;
+use crate::http::{HttpError, Route, Scope, params::Params, paths, serving::Daemon};
 
 /// The maximum number of CIDs in one request.
 const MAX_CIDS: usize = 256;

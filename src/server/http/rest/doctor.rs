@@ -1,4 +1,4 @@
-//! `/api/v1/doctor`: diagnoses the node's connectivity, configuration and cluster, and suggests
+//! `/api/v2/doctor`: diagnoses the node's connectivity, configuration and cluster, and suggests
 //! remedies.
 
 use std::time::Duration;
@@ -8,16 +8,14 @@ use futures::{future::join_all, join};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Multiaddr, deny::ListFile, time, units::plural};
+use ipfs_kit_cluster::model::ClusterError;
+use ipfs_kit_ipfs::routing::http::Service;
+use ipfs_kit_net::{PortMapping, Reachability};
+use ipfs_kit_node::{Node, Online};
+
 use super::public_hosts;
-use crate::{
-    base::{Multiaddr, time, units::plural},
-    cluster::model::ClusterError,
-    deny::ListFile,
-    http::{HttpError, access::ScannerFault},
-    net::{PortMapping, Reachability},
-    node::{Node, Online},
-    routing::http::Service,
-};
+use crate::http::{HttpError, access::ScannerFault};
 
 /// How long to wait for the status of the cluster.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -370,7 +368,7 @@ mod tests {
                 .contains("IPv6")
         );
 
-        found.relays.push(crate::base::PeerId::random());
+        found.relays.push(ipfs_kit_base::PeerId::random());
         found.punched = 3;
         found.not_punched = 1;
         assert!(check_reachability(&found, &listen).found.contains("3 of 4"));

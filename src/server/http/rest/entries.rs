@@ -1,4 +1,4 @@
-//! `/api/v1/entries`: the nodes of a tree, for `mount` and `pull`.
+//! `/api/v2/entries`: the nodes of a tree, for `mount` and `pull`.
 
 use axum::{extract::State, response::Response};
 use futures::TryStreamExt;
@@ -6,13 +6,12 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{cid, heavy};
+use ipfs_kit_ipfs::content::{EntryKind, Selection, TreeEntry};
+use ipfs_kit_node::Node;
+
 use super::Json;
-use crate::{
-    base::{cid, heavy},
-    content::{EntryKind, Selection, TreeEntry},
-    http::{HttpError, Route, Scope, params::Params, paths, reply, rpc},
-    node::Node,
-};
+use crate::http::{HttpError, Route, Scope, params::Params, paths, reply, rpc};
 
 /// The maximum number of CIDs in one request.
 pub const MAX_CIDS: usize = 256;
@@ -21,7 +20,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::post(
-            "/api/v1/entries",
+            "/api/v2/entries",
             Scope::Read,
             "Describe files, folders and symbolic links",
             entries,
@@ -35,7 +34,7 @@ pub(super) fn rows() -> Vec<Route> {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct EntriesRequest {
+pub struct EntriesRequest {
     /// A CID, a name or a path
     pub path: String,
     pub select: EntrySelection,
@@ -88,6 +87,19 @@ pub struct EntryReply {
     /// The recorded time of modification: seconds since 1970, and nanoseconds
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtime: Option<(i64, u32)>,
+}
+
+impl EntryReply {
+    /// The address by which to request this entry, which is at `path` below `root`. Only roots are
+    /// announced, so the entry's own CID is used only if the API cannot take the path.
+    pub fn address(&self, root: &str, path: &[u8]) -> String {
+        let full_path = str::from_utf8(path)
+            .ok()
+            .map(|path| format!("{root}/{path}"));
+        full_path
+            .filter(|full_path| ipfs_kit_base::dag::DagPath::parse(full_path).is_ok())
+            .unwrap_or_else(|| self.cid.clone())
+    }
 }
 
 impl From<TreeEntry> for EntryReply {

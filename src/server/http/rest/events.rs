@@ -1,4 +1,4 @@
-//! `/api/v1/events`: the node's events as server-sent events, as JSON lines, or over a WebSocket.
+//! `/api/v2/events`: the node's events as server-sent events, as JSON lines, or over a WebSocket.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -13,12 +13,13 @@ use axum::{
 };
 use futures::stream;
 
-use crate::{
-    config::DEFAULT_HEARTBEAT,
+use ipfs_kit_config::DEFAULT_HEARTBEAT;
+use ipfs_kit_node::{
+    Node,
     events::{Encoded, Event, Reader, Topic},
-    http::{Caller, HttpError, Route, Scope, params::Params, serving::Daemon},
-    node::Node,
 };
+
+use crate::http::{Caller, HttpError, Route, Scope, params::Params, serving::Daemon};
 
 /// The size limit and the buffer for a WebSocket client's messages. Clients only send pings.
 const MAX_RECEIVED_BYTES: usize = 512;
@@ -37,7 +38,7 @@ pub(super) fn rows() -> Vec<Route> {
 
     vec![
         selected(Route::get(
-            "/api/v1/events",
+            "/api/v2/events",
             Scope::Read,
             "Follow the node's events",
             follow,
@@ -51,7 +52,7 @@ pub(super) fn rows() -> Vec<Route> {
         .lines::<Event>()
         .note("As `events`. The header `Last-Event-ID` overrides `after`."),
         selected(Route::get(
-            "/api/v1/events/ws",
+            "/api/v2/events/ws",
             Scope::Read,
             "Follow the node's events over a WebSocket",
             websocket,

@@ -1,4 +1,6 @@
-//! `/api/v1/jobs`: runs a job in the foreground, and submits, follows and controls detached ones.
+//! `/api/v2/jobs`: runs a job in the foreground, and submits, follows and controls detached ones.
+
+mod hiding;
 
 use std::time::Duration;
 
@@ -8,28 +10,25 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
+use ipfs_kit_base::{Kind, cid};
+use ipfs_kit_jobs::{
+    BundleParts, JobList, JobLog, JobState, JobStatus, JobTasks, PackedBundle, RemovedJob, Request,
+    WorkerPythons,
+};
+use ipfs_kit_node::{Job, JobOutput, JobProgress, Node};
+
+use self::hiding::{hide_entries, hide_from, hide_tasks_from, is_own};
 use super::Json;
-use crate::{
-    base::{Kind, cid},
-    http::{
-        Caller, HttpError, Route,
-        Scope::{Read, Tasks, Write},
-        access::{Work, owner::OwnerProof},
-        params::Params,
-        reply,
-    },
-    jobs::{
-        BundleParts, FailedTask, JobList, JobLog, JobState, JobStatus, JobTasks, PackedBundle,
-        RemovedJob, Request, WorkerPythons,
-    },
-    node::{Job, JobOutput, JobProgress, Node},
+use crate::http::{
+    Caller, HttpError, Route,
+    Scope::{Read, Tasks, Write},
+    access::{Work, owner::OwnerProof},
+    params::Params,
+    reply,
 };
 
 /// The interval of progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// Replaces the entries of a job's input for a caller that may not read them: they are names of
-/// files, or lines of one.
-const HIDDEN_ENTRY: &str = "[needs the scope read]";
 
 /// A line of the reply.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -106,7 +105,7 @@ pub(super) fn rows() -> Vec<Route> {
     let of_job = |route: Route| route.text("id", "The job's ID").required();
     vec![
         Route::post(
-            "/api/v1/jobs/submit",
+            "/api/v2/jobs/submit",
             Tasks,
             "Submit a job that outlives the request",
             submit,
@@ -117,7 +116,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .note("Replies when members have copied the input, or have failed to."),
         Route::get(
-            "/api/v1/jobs",
+            "/api/v2/jobs",
             Read,
             "List the detached jobs, the newest first",
             list,
@@ -129,7 +128,7 @@ pub(super) fn rows() -> Vec<Route> {
         .number("limit", "Page size, up to 100"),
         of_job(
             Route::get(
-                "/api/v1/jobs/status",
+                "/api/v2/jobs/status",
                 Read,
                 "Show a job and its stages",
                 status,
@@ -142,7 +141,7 @@ pub(super) fn rows() -> Vec<Route> {
         ),
         of_job(
             Route::get(
-                "/api/v1/jobs/tasks",
+                "/api/v2/jobs/tasks",
                 Read,
                 "List a job's tasks with workers and times",
                 tasks,
@@ -153,7 +152,7 @@ pub(super) fn rows() -> Vec<Route> {
         .number("after", "`next` of the previous page")
         .number("limit", "Page size, up to 1,000"),
         of_job(Route::get(
-            "/api/v1/jobs/logs",
+            "/api/v2/jobs/logs",
             Read,
             "Read what a job's tasks have printed",
             logs,
@@ -162,13 +161,13 @@ pub(super) fn rows() -> Vec<Route> {
         .flag("failed", "Only failed tasks")
         .lines::<JobLog>(),
         of_job(Route::post(
-            "/api/v1/jobs/cancel",
+            "/api/v2/jobs/cancel",
             Tasks,
             "Cancel a job and its tasks",
             cancel,
         )),
         of_job(Route::post(
-            "/api/v1/jobs/retry",
+            "/api/v2/jobs/retry",
             Tasks,
             "Run the remaining tasks of a failed or cancelled job",
             retry,
@@ -178,14 +177,14 @@ pub(super) fn rows() -> Vec<Route> {
             "Discard its results so far, and run everything again",
         ),
         of_job(Route::post(
-            "/api/v1/jobs/rm",
+            "/api/v2/jobs/rm",
             Tasks,
             "Remove an ended job, and release its input and results",
             remove,
         ))
         .note("A token without the scope `write` removes only the jobs that it has submitted."),
         Route::get(
-            "/api/v1/jobs/pythons",
+            "/api/v2/jobs/pythons",
             Read,
             "List the workers' Python versions, for a job's libraries",
             pythons,
@@ -193,7 +192,7 @@ pub(super) fn rows() -> Vec<Route> {
         .or(Tasks)
         .flag("this-node", "Only this node's, as without a cluster"),
         Route::post(
-            "/api/v1/jobs/pack",
+            "/api/v2/jobs/pack",
             Write,
             "Make a bundle of a program's folder and libraries",
             pack,
@@ -236,17 +235,8 @@ async fn call<T: serde::de::DeserializeOwned>(
     Ok(node.job_service()?.call(request).await?)
 }
 
-fn hide_entries(caller: &Caller, failed: &mut [FailedTask]) {
-    if !caller.has(Read) {
-        for task in failed {
-            task.entries.fill(HIDDEN_ENTRY.into());
-            task.remove_explanation();
-        }
-    }
-}
-
-fn shown_to(caller: &Caller, mut status: JobStatus) -> axum::Json<JobStatus> {
-    hide_entries(caller, &mut status.failed);
+fn shown_to(node: &Node, caller: &Caller, mut status: JobStatus) -> axum::Json<JobStatus> {
+    hide_from(node, caller, &mut status);
     axum::Json(status)
 }
 
@@ -274,7 +264,7 @@ async fn submit(
         .submit(job, text(&params, "key"), limited_token(&caller))
         .boxed()
         .await?;
-    Ok(shown_to(&caller, status))
+    Ok(shown_to(&node, &caller, status))
 }
 
 async fn pythons(State(node): State<Node>, params: Params) -> Reply<WorkerPythons> {
@@ -310,7 +300,7 @@ async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Reply
         .await?
     };
     for job in &mut list.jobs {
-        hide_entries(&caller, &mut job.failed);
+        hide_from(&node, &caller, job);
     }
     Ok(axum::Json(list))
 }
@@ -320,7 +310,7 @@ async fn status(State(node): State<Node>, caller: Caller, params: Params) -> Rep
         id: id(&params)?,
         wait_ms: params.number("wait_ms")?,
     };
-    Ok(shown_to(&caller, call(&node, request).await?))
+    Ok(shown_to(&node, &caller, call(&node, request).await?))
 }
 
 async fn tasks(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobTasks> {
@@ -335,25 +325,38 @@ async fn tasks(State(node): State<Node>, caller: Caller, params: Params) -> Repl
 
     let mut page: JobTasks = call(&node, request).await?;
     if !caller.has(Read) {
-        for task in &mut page.tasks {
-            task.first = HIDDEN_ENTRY.into();
-        }
+        let job = status_of(&node, id(&params)?).await?;
+        hide_tasks_from(&node, &caller, &job, &mut page.tasks);
     }
     Ok(axum::Json(page))
 }
 
+async fn status_of(node: &Node, id: String) -> Result<JobStatus, HttpError> {
+    call(node, Request::Status { id, wait_ms: None }).await
+}
+
+/// Fails unless the job is the caller's, or the caller has the scope `write`.
+fn check_may_change(node: &Node, caller: &Caller, job: &JobStatus) -> Result<(), HttpError> {
+    if is_own(node, caller, job) {
+        return Ok(());
+    }
+    caller.require(Write, "changing a job that another caller has submitted")
+}
+
 async fn cancel(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
-    let request = Request::Cancel { id: id(&params)? };
-    Ok(shown_to(&caller, call(&node, request).await?))
+    let id = id(&params)?;
+    if !caller.has(Write) {
+        check_may_change(&node, &caller, &status_of(&node, id.clone()).await?)?;
+    }
+
+    let request = Request::Cancel { id };
+    Ok(shown_to(&node, &caller, call(&node, request).await?))
 }
 
 async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
     let id = id(&params)?;
-    let request = Request::Status {
-        id: id.clone(),
-        wait_ms: None,
-    };
-    let job: JobStatus = call(&node, request).await?;
+    let job = status_of(&node, id.clone()).await?;
+    check_may_change(&node, &caller, &job)?;
     if job.push.is_some() {
         caller.require(Write, "a job that pushes its result")?;
     }
@@ -368,7 +371,7 @@ async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Repl
         },
         _ => Request::Retry { id },
     };
-    Ok(shown_to(&caller, call(&node, request).await?))
+    Ok(shown_to(&node, &caller, call(&node, request).await?))
 }
 
 async fn remove(State(node): State<Node>, caller: Caller, params: Params) -> Reply<RemovedJob> {

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/leechers`: the members that are neither masters nor workers.
+//! `/api/v2/cluster/leechers`: the members that are neither masters nor workers.
 
 use std::cmp::Reverse;
 
@@ -6,7 +6,10 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{base::OrderBy, http::HttpError, node::Node};
+use ipfs_kit_base::OrderBy;
+use ipfs_kit_node::Node;
+
+use crate::http::HttpError;
 
 /// The leechers that hold a certificate and have not been removed.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

@@ -1,16 +1,14 @@
-//! `/api/v1/pins`: this node's own pins with pagination, which Kubo's `pin/ls` lacks.
+//! `/api/v2/pins`: this node's own pins with pagination, which Kubo's `pin/ls` lacks.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    base::spawn_blocking,
-    dag::cids,
-    http::{HttpError, Route, Scope, params::Params},
-    node::Node,
-    store::PinKind,
-};
+use ipfs_kit_base::{dag::cids, spawn_blocking};
+use ipfs_kit_node::Node;
+use ipfs_kit_store::PinKind;
+
+use crate::http::{HttpError, Route, Scope, params::Params};
 
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
@@ -19,7 +17,7 @@ const MAX_LIMIT: usize = 1000;
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/pins",
+            "/api/v2/pins",
             Scope::Read,
             "List a page of this node's own pins",
             list,

@@ -5,21 +5,19 @@ use futures::{FutureExt, future::join};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{HasKind, Kind, PeerId, Role, alongside, dag::cids, id_text};
+use ipfs_kit_cluster::{
+    model::{MemberState, view::ShownState},
+    state::facts::Facts,
+};
+use ipfs_kit_net::Privacy;
+use ipfs_kit_node::Node;
+
 use super::{
     bucket_risk,
     cluster::{self, ClusterReply, MeReply, MemberReply, StatusReply},
 };
-use crate::{
-    base::{HasKind, Kind, PeerId, Role, alongside, id_text},
-    cluster::{
-        model::{MemberState, view::ShownState},
-        state::facts::Facts,
-    },
-    dag::cids,
-    http::HttpError,
-    net::Privacy,
-    node::Node,
-};
+use crate::http::HttpError;
 
 /// A member with its name.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -68,6 +66,10 @@ pub struct NamedStatus {
     /// Age of the last complete backup with content; null without one, or without a leader
     #[serde(default)]
     pub backup_age_seconds: Option<u64>,
+    /// Time within which all content at that backup's destination was read or written; null until
+    /// that has happened once
+    #[serde(default)]
+    pub backup_read_age_seconds: Option<u64>,
 }
 
 /// The members that have reported their names.
@@ -105,16 +107,16 @@ async fn name_finder(node: &Node) -> Result<impl Fn(&str) -> Option<String> + us
 pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpError> {
     // The notes are gathered concurrently, but awaited only if there is a leader.
     let own = &node.online()?.cluster;
-    let notes = join(bucket_risk::of_members(own), own.backup_age())
+    let notes = join(bucket_risk::of_members(own), own.backup_ages())
         .boxed()
         .shared();
     let reading =
         async { tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node)) };
     let (Json(reply), name) = alongside(reading, Some(notes.clone().map(drop))).await?;
-    let (mut notes, backup_age) = if reply.status.leader.is_some() {
+    let (mut notes, (backup_age, read_age)) = if reply.status.leader.is_some() {
         notes.await
     } else {
-        (Vec::new(), None)
+        (Vec::new(), (None, None))
     };
     notes.extend(reply.status.members.iter().filter_map(drain_note));
     if reply.status.members.len() == 1 {
@@ -163,6 +165,7 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         notes,
         privacy: own.privacy(),
         backup_age_seconds: backup_age.map(|age| age.as_secs()),
+        backup_read_age_seconds: read_age.map(|age| age.as_secs()),
     }))
 }
 

@@ -1,10 +1,9 @@
 //! The tasks of one member. Masters list tasks only by state and oldest first, so this searches the
 //! end of each list.
 
-use crate::{
-    base::{OrderBy, PeerId},
-    cluster::{Cluster, ClusterError, TaskId, TaskRecord, TaskState},
-};
+use ipfs_kit_base::{OrderBy, PeerId};
+use ipfs_kit_cluster::{ClusterError, TaskId, TaskRecord, TaskState};
+use ipfs_kit_member::Cluster;
 
 /// The maximum number of tasks in a reply.
 const MAX_TASKS: usize = 100;

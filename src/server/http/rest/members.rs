@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/…`: removes, drains and changes members, transfers leadership, and makes
+//! `/api/v2/cluster/…`: removes, drains and changes members, transfers leadership, and makes
 //! backups.
 
 use axum::{body::Body, extract::State, response::Response};
@@ -8,19 +8,16 @@ use serde::{Deserialize, Serialize};
 use tokio::fs::File;
 use tokio_util::io::ReaderStream;
 
+use ipfs_kit_base::{HasKind, Kind, Role, id_text, random};
+use ipfs_kit_cluster::model::{Member, MemberState};
+use ipfs_kit_member::Cluster;
+use ipfs_kit_node::Node;
+
 use super::{Json, member_names::id_of};
-use crate::{
-    base::{HasKind, Kind, Role, id_text, random},
-    cluster::{
-        Cluster,
-        model::{Member, MemberState},
-    },
-    http::{
-        HttpError,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use crate::http::{
+    HttpError,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// The request body of the routes that name a member.
@@ -31,7 +28,7 @@ pub struct MemberRequest {
     pub member: String,
 }
 
-/// The request body of `POST /api/v1/cluster/remove`.
+/// The request body of `POST /api/v2/cluster/remove`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveRequest {
@@ -42,7 +39,7 @@ pub struct RemoveRequest {
     pub force: bool,
 }
 
-/// The request body of `POST /api/v1/cluster/set-role`.
+/// The request body of `POST /api/v2/cluster/set-role`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleRequest {
@@ -52,7 +49,7 @@ pub struct RoleRequest {
     pub role: Role,
 }
 
-/// The request body of `POST /api/v1/cluster/transfer-leader`.
+/// The request body of `POST /api/v2/cluster/transfer-leader`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaderRequest {
@@ -60,7 +57,7 @@ pub struct LeaderRequest {
     pub member: Option<String>,
 }
 
-/// The request body of `POST /api/v1/cluster/leave`.
+/// The request body of `POST /api/v2/cluster/leave`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaveRequest {
@@ -163,7 +160,9 @@ pub async fn remove(
     ) {
         // Leechers are not in the member table.
         (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
-            cluster.remove_leecher(peer, request.force).await?;
+            // Without `force`, an ID that is not listed is checked, because it may be mistyped.
+            let is_certain = request.force || cluster.leechers().await?.0.contains_key(&peer);
+            cluster.remove_leecher(peer, is_certain).await?;
             let state = MemberState::Removed.to_string();
             Ok(axum::Json(ChangedMember {
                 peer: request.member,
@@ -203,7 +202,7 @@ pub async fn undrain(
 }
 
 /// Gives a member another role.
-pub async fn set_role(
+pub(crate) async fn set_role(
     State(node): State<Node>,
     Json(request): Json<RoleRequest>,
 ) -> Reply<ChangedMember> {

@@ -1,4 +1,4 @@
-//! `/api/v1/meta`: writes, reads and searches metadata records about CIDs.
+//! `/api/v2/meta`: writes, reads and searches metadata records about CIDs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,17 +11,16 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, Kind, cid, dag::DagPath, heavy, time};
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::content::EntryKind;
+use ipfs_kit_metadata::{Entry, Order, Property, Query, Record, media_type};
+use ipfs_kit_net::Audience;
+use ipfs_kit_node::Node;
+use ipfs_kit_store::{PinKind, pins::OwnerKind};
+
 use super::{Json, invalid_cursor};
-use crate::{
-    base::{Cid, Kind, cid, heavy, time},
-    content::EntryKind,
-    dag::DagPath,
-    http::{HttpError, Route, Scope, params::Params, paths},
-    metadata::{Entry, Order, Property, Query, Record, media_type},
-    node::Node,
-    registry::is_reference,
-    store::PinKind,
-};
+use crate::http::{HttpError, Route, Scope, params::Params, paths};
 
 /// The maximum number of providers in a search for copies.
 const MAX_PROVIDERS: usize = 20;
@@ -69,6 +68,18 @@ pub struct MetaRecord {
 pub struct MetaRecords {
     /// The records
     pub records: Vec<MetaRecord>,
+}
+
+/// Records to store.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MetaWrite {
+    /// The records
+    pub records: Vec<MetaRecord>,
+    /// Whether each record replaces this node's earlier one; otherwise it changes only the fields
+    /// and properties that it has. False by default
+    #[serde(default)]
+    pub replace: bool,
 }
 
 /// A page of all records.
@@ -148,7 +159,7 @@ pub struct MetaLocation {
     pub source: String,
 }
 
-/// The request body of `POST /api/v1/meta/rm`.
+/// The request body of `POST /api/v2/meta/rm`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MetaRemoval {
@@ -162,7 +173,7 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/meta",
+            "/api/v2/meta",
             Scope::Read,
             "Show the records of all nodes about a CID",
             get,
@@ -170,7 +181,7 @@ pub(super) fn rows() -> Vec<Route> {
         .arg("The CID")
         .note("As `meta get`."),
         Route::post(
-            "/api/v1/meta",
+            "/api/v2/meta",
             Scope::Write,
             "Store records in place of this node's earlier ones",
             put,
@@ -180,19 +191,19 @@ pub(super) fn rows() -> Vec<Route> {
              as stored.",
         ),
         Route::post(
-            "/api/v1/meta/import",
+            "/api/v2/meta/import",
             Scope::Write,
-            "Store records and reply with their number only",
+            "Change the given fields of records, and reply with their number only",
             import,
         ),
         Route::post(
-            "/api/v1/meta/rm",
+            "/api/v2/meta/rm",
             Scope::Write,
             "Remove this node's records about CIDs",
             remove,
         ),
         Route::get(
-            "/api/v1/meta/query",
+            "/api/v2/meta/query",
             Scope::Read,
             "Search the records",
             query,
@@ -201,7 +212,7 @@ pub(super) fn rows() -> Vec<Route> {
         .text("order", "Order of the records, as in `meta query`")
         .number("limit", "Maximum number of records"),
         Route::get(
-            "/api/v1/meta/all",
+            "/api/v2/meta/all",
             Scope::Read,
             "List all records in the order of storage",
             page,
@@ -209,21 +220,21 @@ pub(super) fn rows() -> Vec<Route> {
         .text("after", "`next` of the previous page")
         .note("The last page has no `next`."),
         Route::get(
-            "/api/v1/meta/stats",
+            "/api/v2/meta/stats",
             Scope::Read,
             "Count the records",
             stats,
         )
         .note("As `meta stat`."),
         Route::post(
-            "/api/v1/meta/sync",
+            "/api/v2/meta/sync",
             Scope::Write,
             "Compare the records with other members now",
             sync,
         )
         .note("Replies with the number of members that were reached, and of new records."),
         Route::get(
-            "/api/v1/meta/locations",
+            "/api/v2/meta/locations",
             Scope::Read,
             "Find the nodes that have copies",
             locations,
@@ -254,7 +265,6 @@ impl MetaRecord {
     }
 
     /// A record that is not stored yet.
-    #[doc(hidden)]
     pub fn of(cid: Cid, record: Record) -> Self {
         let Record {
             name,
@@ -287,7 +297,6 @@ impl MetaRecord {
     }
 
     /// Converts to the stored form. Fails on an invalid CID.
-    #[doc(hidden)]
     pub fn read(self) -> Result<(Cid, Record), HttpError> {
         let MetaRecord {
             name,
@@ -374,13 +383,26 @@ async fn fill_missing_fields(node: &Node, cid: Cid, record: &mut Record) {
     }
 }
 
-async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpError> {
-    let mut records = Vec::with_capacity(request.records.len());
-    for mut record in request.records {
+async fn store(
+    node: &Node,
+    given: Vec<MetaRecord>,
+    replace: bool,
+) -> Result<Vec<Entry>, HttpError> {
+    let mut changes = Vec::with_capacity(given.len());
+    for mut record in given {
         let cids = record.derived_from.iter_mut().chain([&mut record.cid]);
         paths::replace_references(node, cids.collect()).await?;
+        changes.push(record.read()?);
+    }
 
-        let (cid, mut record) = record.read()?;
+    let cids = Vec::from_iter(changes.iter().map(|(cid, _)| *cid));
+    let edit = node.metadata().edit(cids).await;
+    if !replace {
+        changes = edit.apply(changes).await?;
+    }
+
+    let mut records = Vec::with_capacity(changes.len());
+    for (cid, mut record) in changes {
         fill_missing_fields(node, cid, &mut record).await;
         records.push((cid, Some(record)));
     }
@@ -389,20 +411,22 @@ async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpErro
     Ok(node.metadata().put(records).await?)
 }
 
-/// Stores records, replacing this node's earlier ones about their CIDs.
-pub async fn put(State(node): State<Node>, Json(request): Json<MetaRecords>) -> Reply<MetaRecords> {
+/// Changes this node's records; by default only their given fields.
+pub async fn put(State(node): State<Node>, Json(request): Json<MetaWrite>) -> Reply<MetaRecords> {
+    let stored = store(&node, request.records, request.replace).await?;
     Ok(axum::Json(MetaRecords {
-        records: to_replies(store(&node, request).await?),
+        records: to_replies(stored),
     }))
 }
 
-/// As [`put`], for many records: the answer has their number only.
+/// Changes many records; by default only their given fields. The answer has their number only.
 pub async fn import(
     State(node): State<Node>,
-    Json(request): Json<MetaRecords>,
+    Json(request): Json<MetaWrite>,
 ) -> Reply<MetaImported> {
+    let stored = store(&node, request.records, request.replace).await?;
     Ok(axum::Json(MetaImported {
-        imported: store(&node, request).await?.len() as u64,
+        imported: stored.len() as u64,
     }))
 }
 
@@ -425,6 +449,8 @@ pub async fn remove(
         removed.push((cid, None));
     }
 
+    let cids = Vec::from_iter(removed.iter().map(|(cid, _)| *cid));
+    let _edit = node.metadata().edit(cids).await;
     node.registry().shield_from(&mut removed).await?;
     node.metadata().put(removed).await?;
     Ok(axum::Json(request))
@@ -522,6 +548,39 @@ pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
     Ok(axum::Json(MetaSynced { members, new }))
 }
 
+/// Who may be asked for copies of a CID. The question tells them the CID, so outsiders are not asked
+/// about versions and results, nor about the files in those that this node has.
+async fn audience_of(node: &Node, cid: Cid) -> Result<Audience, HttpError> {
+    use OwnerKind::{Attempt, LocalResult, TaskInput, TaskResult, Version};
+
+    let mut holds = node.content().holds_on(cid).await?;
+    if node.repo().blocks().has(&cid).await? {
+        holds.extend(node.content().holds_above(cid).await?);
+    }
+    let withheld = [Version, TaskInput, Attempt, TaskResult, LocalResult];
+    if holds.iter().any(|hold| withheld.contains(&hold.owner.kind)) {
+        return Ok(Audience::Members);
+    }
+
+    for root in holds.into_iter().map(|hold| hold.root).chain([cid]) {
+        if audience_of_root(node, root).await? == Audience::Members {
+            return Ok(Audience::Members);
+        }
+    }
+    Ok(Audience::Everyone)
+}
+
+async fn audience_of_root(node: &Node, cid: Cid) -> Result<Audience, HttpError> {
+    let is_withheld = match node.content().repo().pins().get(&cid) {
+        Ok(Some(pin)) => !pin.is_published(),
+        _ => !node.registry().versions_of(&cid).await?.is_empty(),
+    };
+    if is_withheld {
+        return Ok(Audience::Members);
+    }
+    Ok(node.online()?.exchange.audience_of(cid).await)
+}
+
 /// Where copies of a CID are: here, at members of the cluster, at providers that the DHT names, and
 /// as records say.
 pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLocations> {
@@ -551,14 +610,22 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
         }
     }
 
-    let services = Box::pin(crate::pinning::remote::holders(node.repo().dir(), cid)).await;
-    for service in services {
-        add(service, "remote");
+    let audience = Box::pin(audience_of(&node, cid)).await?;
+    if audience == Audience::Everyone && !node.is_private() {
+        let services = Box::pin(ipfs_kit_node::pinning::remote::holders(
+            node.repo().dir(),
+            cid,
+        ))
+        .await;
+        for service in services {
+            add(service, "remote");
+        }
     }
 
     let mut providers = online
         .net
         .dht()
+        .for_audience(audience)
         .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
         .await;
     let searching = async {

@@ -3,7 +3,7 @@
 //! reading at `table.rs`.
 
 pub mod auth;
-pub(super) mod backup;
+pub mod backup;
 pub(crate) mod bucket_risk;
 mod by_get;
 pub mod cluster;
@@ -26,6 +26,8 @@ pub mod ok_to_stop;
 pub mod operations;
 pub mod peers;
 pub mod pin_catalog;
+pub mod pin_changes;
+mod pin_choice;
 pub mod pin_parts;
 pub mod pin_undo;
 pub mod plugins;
@@ -35,8 +37,8 @@ mod public_hosts;
 pub mod registry;
 pub mod rekey;
 pub mod repo;
-mod samples;
-pub(super) mod session;
+pub mod samples;
+pub mod session;
 mod settings;
 pub mod share;
 mod table;
@@ -50,26 +52,14 @@ pub mod usage;
 pub mod waits;
 pub mod why;
 
-use axum::{
-    Router,
-    extract::{FromRequest, Request},
-};
+use axum::extract::{FromRequest, Request};
 use serde::de::DeserializeOwned;
+
+use ipfs_kit_base::heavy;
 
 pub(super) use table::GROUPS;
 
-use super::{HttpError, route};
-use crate::{base::heavy, node::Node};
-
-/// The routes below `/api/v1`, without any check of the caller.
-pub fn routes() -> Router<Node> {
-    route::unguarded("/api/v1", |_| true)
-}
-
-/// `/health` and `/metrics`, without any check of the caller.
-pub fn operations() -> Router<Node> {
-    route::unguarded("", |path| ["/health", "/metrics"].contains(&path))
-}
+use super::HttpError;
 
 /// The error for an `after` parameter that is not a cursor.
 fn invalid_cursor() -> HttpError {

@@ -1,14 +1,13 @@
-//! `/api/v1/cluster/ok-to-stop`: whether the cluster can do without some members.
+//! `/api/v2/cluster/ok-to-stop`: whether the cluster can do without some members.
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_node::Node;
+
 use super::Json;
-use crate::{
-    http::{HttpError, Route, Scope},
-    node::Node,
-};
+use crate::http::{HttpError, Route, Scope};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -30,7 +29,7 @@ pub struct OkToStopReply {
 
 pub(super) fn row() -> Route {
     Route::post(
-        "/api/v1/cluster/ok-to-stop",
+        "/api/v2/cluster/ok-to-stop",
         Scope::Read,
         "Check that members can be stopped",
         check,

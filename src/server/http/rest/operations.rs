@@ -12,12 +12,10 @@ use prometheus_client::encoding::text::encode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::Kind,
-    config,
-    http::HttpError,
-    node::{Node, Online},
-};
+use ipfs_kit_base::Kind;
+use ipfs_kit_node::{Node, Online};
+
+use crate::http::HttpError;
 
 /// The reply of `/health`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -39,7 +37,7 @@ pub async fn health(State(node): State<Node>) -> Json<HealthReply> {
     Json(HealthReply {
         status: "ok".into(),
         id: node.peer_id().to_string(),
-        agent_version: config::agent_version(),
+        agent_version: ipfs_kit_config::agent_version(),
         repo: folder.display().to_string(),
     })
 }

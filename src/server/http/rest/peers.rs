@@ -1,4 +1,4 @@
-//! `/api/v1/peers`: the reputation of peers, and bans.
+//! `/api/v2/peers`: the reputation of peers, and bans.
 
 use std::time::Duration;
 
@@ -6,18 +6,16 @@ use axum::{Json as Reply, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{HasKind, Kind, PeerId, dag::cids, time};
+use ipfs_kit_net::Resource;
+use ipfs_kit_node::Node;
+use ipfs_kit_store::StoreError;
+
 use super::Json;
-use crate::{
-    base::{HasKind, PeerId, time},
-    dag::cids,
-    http::HttpError,
-    net::Resource,
-    node::Node,
-    store::StoreError,
-};
+use crate::http::HttpError;
 
 /// How long a ban lasts unless the request says otherwise: a day.
-pub const BAN_SECONDS: u64 = 24 * 3600;
+pub(crate) const BAN_SECONDS: u64 = 24 * 3600;
 /// The longest ban: a hundred years.
 const MAX_BAN_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
@@ -38,7 +36,7 @@ pub async fn scores(State(node): State<Node>) -> Result<Reply<Vec<PeerScore>>, H
     let http = node.online()?.exchange.http();
     let scores = node.online()?.routing.scores().into_iter();
 
-    let to_reply = |(peer, score): (PeerId, crate::routing::Score)| PeerScore {
+    let to_reply = |(peer, score): (PeerId, ipfs_kit_ipfs::routing::Score)| PeerScore {
         id: peer.to_string(),
         score: (score.value * 1000.0).round() / 1000.0,
         reasons: http
@@ -123,6 +121,14 @@ pub async fn ban(
         return Err(HttpError::invalid("cannot ban the node's own ID"));
     }
 
+    if node.online()?.cluster.has_member(peer).await {
+        let message = format!(
+            "{peer} is a member of this cluster, which a ban would cut off; to end its \
+             membership, run `ipfs-kit cluster rm {peer}` on a master"
+        );
+        return Err(HttpError::new(Kind::Conflict, message));
+    }
+
     let seconds = request.seconds.unwrap_or(BAN_SECONDS).min(MAX_BAN_SECONDS);
     let routing = &node.online()?.routing;
     routing.ban(peer, Duration::from_secs(seconds));
@@ -134,7 +140,7 @@ pub async fn ban(
 }
 
 /// Ends a ban, whatever its reason.
-pub async fn unban(
+pub(crate) async fn unban(
     State(node): State<Node>,
     Json(request): Json<BanRequest>,
 ) -> Result<Reply<BanReply>, HttpError> {

@@ -6,11 +6,9 @@ use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::{Cid, OrderBy},
-    cluster::parts::PartsSummary,
-    content::Content,
-};
+use ipfs_kit_base::{Cid, OrderBy};
+use ipfs_kit_ipfs::content::Content;
+use ipfs_kit_member::parts::PartsSummary;
 
 /// The time limit for each directory block, which may itself be lost.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,15 +1,14 @@
-//! `/api/v1/cluster/pins/restore`: pins that users have removed, or that the masters forgot.
+//! `/api/v2/cluster/pins/restore`: pins that users have removed, or that the masters forgot.
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Json, pin_catalog::EntryReply};
-use crate::{
-    base::Cid,
-    http::{HttpError, Route, Scope, params::Params, paths},
-    node::Node,
-};
+use ipfs_kit_base::Cid;
+use ipfs_kit_node::Node;
+
+use super::{Json, pin_catalog::EntryReply, pin_changes::author};
+use crate::http::{Caller, HttpError, Route, Scope, params::Params, paths};
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
@@ -54,7 +53,7 @@ pub struct PinRestoreReply {
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/cluster/pins/restorable",
+            "/api/v2/cluster/pins/restorable",
             Scope::Read,
             "List the pins that were removed in the last 7 days",
             list,
@@ -64,7 +63,7 @@ pub(super) fn rows() -> Vec<Route> {
             "List the pins that the masters forgot instead; on masters only",
         ),
         Route::post(
-            "/api/v1/cluster/pins/restore",
+            "/api/v2/cluster/pins/restore",
             Scope::Write,
             "Bring back removed or forgotten pins",
             restore,
@@ -102,12 +101,14 @@ async fn list(State(node): State<Node>, params: Params) -> Reply<RestorablePins>
 
 async fn restore(
     State(node): State<Node>,
+    caller: Caller,
     Json(mut request): Json<PinRestoreRequest>,
 ) -> Reply<PinRestoreReply> {
     paths::replace_references(&node, request.pins.iter_mut().collect()).await?;
     let pinning = node.pinning()?;
+    let author = author(&node, &caller);
     let restored = match (request.forgotten, request.pins.is_empty()) {
-        (false, false) => Box::pin(pinning.restore_removed(&request.pins)).await?,
+        (false, false) => Box::pin(pinning.restore_removed(&request.pins, &author)).await?,
         (true, true) => Box::pin(pinning.restore_forgotten()).await?,
         _ => return Err(HttpError::invalid("expected either `pins` or `forgotten`")),
     };

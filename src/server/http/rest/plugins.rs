@@ -1,4 +1,4 @@
-//! `/api/v1/plugins`: lists, starts, stops and calls the daemon's plugins. Their commands can only
+//! `/api/v2/plugins`: lists, starts, stops and calls the daemon's plugins. Their commands can only
 //! be set in the settings file.
 
 use axum::extract::State;
@@ -6,31 +6,32 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Json;
-use crate::{
-    base::Kind,
-    http::{Caller, HttpError, Route, Scope},
-    node::Node,
+use ipfs_kit_base::Kind;
+use ipfs_kit_node::{
+    Node,
     plugins::{PluginCall, PluginStatus, Plugins},
 };
 
+use super::Json;
+use crate::http::{Caller, HttpError, Route, Scope};
+
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/plugins", Scope::Read, "List the plugins", list),
+        Route::get("/api/v2/plugins", Scope::Read, "List the plugins", list),
         Route::post(
-            "/api/v1/plugins/enable",
+            "/api/v2/plugins/enable",
             Scope::Admin,
             "Start a plugin",
             enable,
         ),
         Route::post(
-            "/api/v1/plugins/disable",
+            "/api/v2/plugins/disable",
             Scope::Admin,
             "Stop a plugin",
             disable,
         ),
         Route::post(
-            "/api/v1/plugins/call",
+            "/api/v2/plugins/call",
             Scope::Write,
             "Call a method of a plugin",
             call,

@@ -1,42 +1,40 @@
-//! Creates a private cluster, and reports to `doctor` who can read this node's content.
+//! Chooses the privacy of a new cluster, and reports to `doctor` who can read this node's content.
 
-use axum::extract::State;
-use schemars::JsonSchema;
-use serde::Deserialize;
+use ipfs_kit_base::Kind;
+use ipfs_kit_member::Cluster;
+use ipfs_kit_net::Privacy;
+use ipfs_kit_node::Online;
 
-use super::{
-    Json,
-    cluster::{self, InitRequest, StatusReply},
-    doctor::{Finding, finding},
-};
-use crate::{cluster::Cluster, http::HttpError, net::Privacy, node::Node};
+use super::doctor::{Finding, finding};
+use crate::http::HttpError;
 
-/// The request body of `POST /api/v1/cluster/init`.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[schemars(rename = "InitRequest")]
-pub(super) struct InitOptions {
-    /// Raft's timers: `lan` or `wan`; by default `lan`.
-    timing: Option<String>,
-    /// Whether only members get the cluster's content.
-    private: Option<bool>,
-}
+/// The privacy of a cluster whose founder has chosen `is_private`, or nothing.
+pub(super) fn of_new_cluster(
+    Online { cluster, net, .. }: &Online,
+    is_private: Option<bool>,
+) -> Result<Privacy, HttpError> {
+    let is_node_private = cluster.privacy() == Privacy::Private;
+    let default = cluster.founding_privacy();
 
-pub(super) async fn init(
-    State(node): State<Node>,
-    Json(options): Json<InitOptions>,
-) -> Result<axum::Json<StatusReply>, HttpError> {
-    let request = InitRequest {
-        timing: options.timing,
-    };
-    if options.private == Some(true) {
-        // A refused request must leave the node as it was.
-        cluster::timing_of(&request)?;
-        node.online()?.cluster.check_may_init()?;
-        node.online()?.cluster.raise_privacy(Privacy::Private)?;
+    match is_private {
+        Some(true) => Ok(Privacy::Private),
+        Some(false) if is_node_private => Err(HttpError::new(
+            Kind::Conflict,
+            "this node is private, and a public cluster would serve its content to any peer; if \
+             that is intended, run `ipfs-kit config set cluster.private false`, and restart the \
+             daemon",
+        )),
+        Some(false) => Ok(Privacy::Topics),
+        // The node's users may rely on it to serve the public network.
+        None if default == Privacy::Private && !is_node_private && net.peers().is_public() => {
+            Err(HttpError::invalid(
+                "this node is in the public IPFS network, so choose who reads the cluster's \
+                 content: run `ipfs-kit cluster init --private` for members only, or \
+                 `ipfs-kit cluster init --public` for any peer that knows a CID",
+            ))
+        }
+        None => Ok(default),
     }
-
-    cluster::init(State(node), Json(request)).await
 }
 
 pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {

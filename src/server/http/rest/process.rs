@@ -11,16 +11,15 @@ use axum::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_node::Node;
+
 use super::{
     diagnostics::{self, PoolStatus},
     operations::{self, HealthReply},
 };
-use crate::{
-    http::{
-        HttpError, Route, Scope,
-        serving::{AcceptorStatus, Daemon, RequestStatistics},
-    },
-    node::Node,
+use crate::http::{
+    HttpError, Route, Scope,
+    serving::{AcceptorStatus, Daemon, RequestStatistics},
 };
 
 /// The daemon's process.
@@ -188,7 +187,7 @@ async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
     Json(Performance {
         uptime: serving.uptime().as_secs(),
         cpu_seconds: cpu_seconds(),
-        memory_bytes: crate::base::platform::resident_bytes(),
+        memory_bytes: ipfs_kit_base::platform::resident_bytes(),
         requests: serving.statistics(),
         workers: Concurrency {
             api_workers: serving.acceptor_count(),

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 
+use ipfs_kit_base::{Multiaddr, time, units::plural};
+use ipfs_kit_net::NetError;
+use ipfs_kit_node::{Node, Online};
+
 use super::doctor::{Finding, finding};
-use crate::{
-    base::{Multiaddr, time, units::plural},
-    net::NetError,
-    node::{Node, Online},
-};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only so many bootstrap peers are dialled, all at once.

@@ -1,18 +1,19 @@
-//! `/api/v1/registry`: the versions of datasets and models.
+//! `/api/v2/registry`: the versions of datasets and models.
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_datasets::{
+    Collection, Diff, Draft, List, Location, Log, MAX_MODES_BYTES, Reference, RemovedList,
+    RestoredVersions, Version,
+};
+use ipfs_kit_ipfs::content::EntryKind;
+use ipfs_kit_node::Node;
+
 use super::Json;
-use crate::{
-    content::EntryKind,
-    http::{HttpError, Route, Scope, UploadChecks, params::Params, paths},
-    node::Node,
-    registry::{
-        Collection, Diff, Draft, List, Location, Log, Reference, RemovedList, RestoredVersions,
-        Version,
-    },
+use crate::http::{
+    HttpError, Route, Scope, UploadChecks, params::Params, paths, route::BODY_LIMIT_BYTES,
 };
 
 pub(super) fn rows() -> Vec<Route> {
@@ -24,70 +25,71 @@ pub(super) fn rows() -> Vec<Route> {
 
     vec![
         of_kind(Route::get(
-            "/api/v1/registry",
+            "/api/v2/registry",
             Scope::Read,
             "List the latest version of each name",
             list,
         )),
         of_kind(Route::get(
-            "/api/v1/registry/version",
+            "/api/v2/registry/version",
             Scope::Read,
             "Show one version",
             get,
         ))
         .arg("`NAME`, `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID`"),
         Route::get(
-            "/api/v1/registry/locate",
+            "/api/v2/registry/locate",
             Scope::Read,
             "Split a path into its version and the rest",
             locate,
         )
         .arg("`dataset:NAME[@VERSION][/PATH]`, or the same with `model:`"),
         of_kind(Route::get(
-            "/api/v1/registry/log",
+            "/api/v2/registry/log",
             Scope::Read,
             "List the versions and aliases of a name",
             log,
         ))
         .arg("The name"),
         Route::post(
-            "/api/v1/registry/push",
+            "/api/v2/registry/push",
             Scope::Write,
             "Make content the next version of a name",
             push,
         )
+        .body_limit(BODY_LIMIT_BYTES + MAX_MODES_BYTES)
         .note(
             "Fetches and holds the content, and waits for its copies. A push that equals the \
              latest version replies with that version. One that would undo a version after \
-             `based_on` is a conflict.",
+             `based_on`, or drop files despite `keep_files`, is a conflict.",
         ),
         Route::post(
-            "/api/v1/registry/tag",
+            "/api/v2/registry/tag",
             Scope::Write,
             "Move or remove an alias",
             tag,
         ),
         Route::post(
-            "/api/v1/registry/rm",
+            "/api/v2/registry/rm",
             Scope::Write,
             "Remove versions and release their files",
             remove,
         ),
         of_kind(Route::get(
-            "/api/v1/registry/removed",
+            "/api/v2/registry/removed",
             Scope::Read,
             "List the removed versions",
             removed,
         )),
         Route::post(
-            "/api/v1/registry/restore",
+            "/api/v2/registry/restore",
             Scope::Write,
             "Bring back removed versions",
             restore,
         )
         .note("Waits for their copies. If only some come back, `failures` lists the others."),
         of_kind(Route::get(
-            "/api/v1/registry/diff",
+            "/api/v2/registry/diff",
             Scope::Read,
             "Compare two versions",
             diff,
@@ -102,7 +104,7 @@ pub(super) fn rows() -> Vec<Route> {
 /// A new version.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RegistryPush {
+pub struct RegistryPush {
     pub kind: Collection,
     /// CID or path of the version's folder or file
     pub content: String,
@@ -117,11 +119,15 @@ pub(crate) struct RegistryPush {
 #[serde(deny_unknown_fields)]
 pub struct RegistryTag {
     pub kind: Collection,
-    /// The version; with `remove` only its name counts
+    /// The version. With `remove` the name is enough, and a version is taken as `expected`
     pub reference: String,
     pub alias: String,
     #[serde(default)]
     pub remove: bool,
+    /// The id or number of the version on which the caller saw the alias, or empty if it saw no such
+    /// alias. The change is a conflict if the alias has moved since
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<String>,
 }
 
 /// Versions to remove.
@@ -218,11 +224,14 @@ async fn push(
 
 async fn tag(State(node): State<Node>, Json(request): Json<RegistryTag>) -> Reply<Version> {
     let reference = Reference::parse_in(request.kind, &request.reference)?;
-    Ok(axum::Json(
-        node.registry()
-            .tag(request.kind, &reference, &request.alias, request.remove)
-            .await?,
-    ))
+    let tagging = node.registry().tag(
+        request.kind,
+        &reference,
+        &request.alias,
+        request.remove,
+        request.expected.as_deref(),
+    );
+    Ok(axum::Json(tagging.await?))
 }
 
 async fn remove(

@@ -1,10 +1,13 @@
-//! `POST /api/v1/cluster/rekey`: gives the cluster a new key.
+//! `POST /api/v2/cluster/rekey`: gives the cluster a new key.
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{base::PeerId, http::HttpError, node::Node};
+use ipfs_kit_base::PeerId;
+use ipfs_kit_node::Node;
+
+use crate::http::HttpError;
 
 const OLD_BACKUPS: &str = "join tokens have ended, and earlier backups would bring the old key \
     back; make a new backup";

@@ -1,4 +1,4 @@
-//! `/api/v1/repo`: exports and imports whole repos.
+//! `/api/v2/repo`: exports and imports whole repos.
 //!
 //! Private keys are never sent: the command line reads them from the repo's folder.
 
@@ -9,21 +9,19 @@ use futures::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_ipfs::content::{
+    mfs::FilesPath,
+    repo_transfer::{ExportFolder, FilesImport, KuboFolder},
+};
+use ipfs_kit_node::Node;
+
 use super::Json;
-use crate::{
-    config,
-    content::{
-        mfs::FilesPath,
-        repo_transfer::{ExportFolder, FilesImport, ImportSource, KuboFolder},
-    },
-    http::{
-        HttpError,
-        client::KuboApi,
-        model::moving::frame,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use crate::http::{
+    HttpError,
+    model::moving::frame,
+    outgoing::KuboApi,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// The source of an import.
@@ -38,7 +36,7 @@ pub enum ImportFrom {
     KuboApi(String),
 }
 
-/// The request body of `POST /api/v1/repo/import`.
+/// The request body of `POST /api/v2/repo/import`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportRequest {
     /// The source.
@@ -98,21 +96,15 @@ pub async fn import(
         None => FilesImport::AsRoot,
     };
 
-    let source: Arc<dyn ImportSource> = match from {
+    let lines = match from {
         ImportFrom::Export(dir) => {
             let export = ExportFolder::open(&absolute(dir)?)?.keys_taken(keys_taken);
-            let lines = node
-                .import_export(export, files)
-                .map(|line| line.map_err(HttpError::from));
-            return reply::lines(params.trailers, lines).await;
+            node.import_export(export, files).await?
         }
         ImportFrom::KuboFolder(dir) => {
-            let scratch = node.repo().scratch()?;
-            Arc::new(
-                KuboFolder::open(&absolute(dir)?, scratch)
-                    .await?
-                    .keys_taken(keys_taken),
-            )
+            let kubo = KuboFolder::open(&absolute(dir)?, node.repo().scratch()?).await?;
+            node.import_kubo_folder(kubo.keys_taken(keys_taken), files)
+                .await?
         }
         ImportFrom::KuboApi(url) => {
             let kubo = KuboApi::connect(&url)?;
@@ -120,21 +112,21 @@ pub async fn import(
             // The peer ID alone does not tell: this node's identity may have been imported from
             // Kubo.
             if found.id == node.peer_id().to_string()
-                && found.agent_version == config::agent_version()
+                && found.agent_version == ipfs_kit_config::agent_version()
             {
                 return Err(HttpError::invalid(format!(
                     "{url} is this node's own API; pass the address of Kubo's API"
                 )));
             }
-            Arc::new(kubo)
+
+            let events = node.content().import_repo(Arc::new(kubo), files);
+            let events = events.map(|event| event.map_err(HttpError::from));
+            return reply::lines(params.trailers, events).await;
         }
     };
 
-    let events = node
-        .content()
-        .import_repo(source, files)
-        .map(|event| event.map_err(HttpError::from));
-    reply::lines(params.trailers, events).await
+    let lines = lines.map(|line| line.map_err(HttpError::from));
+    reply::lines(params.trailers, lines).await
 }
 
 fn absolute(dir: PathBuf) -> Result<PathBuf, HttpError> {

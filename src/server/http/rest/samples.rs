@@ -1,27 +1,26 @@
-//! `/api/v1/samples`: lists and reads many files in one request, for data loaders.
+//! `/api/v2/samples`: lists and reads many files in one request, for data loaders.
 
 use axum::{extract::State, response::Response};
 use futures::{StreamExt, TryStreamExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::cid;
+use ipfs_kit_ipfs::content::{EntryKind, TreePage};
+use ipfs_kit_node::Node;
+
 use super::Json;
-use crate::{
-    base::cid,
-    content::{EntryKind, LsEntry},
-    http::{
-        HttpError, Route, Scope,
-        params::Params,
-        reply::{self, StreamType},
-        rpc,
-    },
-    node::Node,
+use crate::http::{
+    HttpError, Route, Scope,
+    params::Params,
+    reply::{self, StreamType},
+    rpc,
 };
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/samples",
+            "/api/v2/samples",
             Scope::Read,
             "List all files below a folder",
             list,
@@ -30,7 +29,7 @@ pub(super) fn rows() -> Vec<Route> {
         .duration("timeout", "Time limit for each missing block")
         .lines::<SamplePage>()
         .note("The same CID gives the same order. Symbolic links are only named, in `left_out`."),
-        Route::post("/api/v1/samples/read", Scope::Read, "Read many files", read)
+        Route::post("/api/v2/samples/read", Scope::Read, "Read many files", read)
             .duration("timeout", "Time limit for each missing block")
             .bytes("text/plain")
             .note("The reply concatenates the files; split it by the sizes in the listing."),
@@ -48,12 +47,14 @@ struct SamplePage {
     paths: Vec<String>,
     /// Not a column: the paths of symbolic links and other entries that are not files
     left_out: Vec<String>,
+    /// Not a column: the paths of folders without entries
+    empty_folders: Vec<String>,
 }
 
 /// Files to read.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct SampleRequest {
+pub struct SampleRequest {
     /// CID of the folder, whose providers are asked for missing blocks
     root: String,
     /// The files' CIDs
@@ -71,8 +72,9 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
         )));
     }
 
-    let line = |entries: Vec<LsEntry>| {
-        let (files, others): (Vec<_>, Vec<_>) = entries
+    let line = |page: TreePage| {
+        let (files, others): (Vec<_>, Vec<_>) = page
+            .entries
             .into_iter()
             .partition(|entry| entry.kind == EntryKind::File);
         reply::line(&SamplePage {
@@ -80,6 +82,7 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
             sizes: files.iter().map(|file| file.size).collect(),
             paths: files.into_iter().map(|file| file.name).collect(),
             left_out: others.into_iter().map(|entry| entry.name).collect(),
+            empty_folders: page.empty_folders,
         })
     };
     let lines = content

@@ -1,20 +1,19 @@
-//! `/api/v1/session`: the caller's permissions and the node's services, from which a client decides
+//! `/api/v2/session`: the caller's permissions and the node's services, from which a client decides
 //! what to offer.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    http::{Caller, Route, Scope},
-    node::Node,
-};
+use ipfs_kit_node::Node;
+
+use crate::http::{Caller, Route, Scope};
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/session",
+            "/api/v2/session",
             Scope::Read,
             "Show what the caller may do",
             session,
@@ -25,7 +24,7 @@ pub(super) fn rows() -> Vec<Route> {
 
 /// The caller of a request.
 #[derive(Serialize, JsonSchema)]
-struct Session {
+pub struct Session {
     /// Name of the caller's token; null without one
     token: Option<String>,
     /// The caller's permissions, including those that `admin` implies

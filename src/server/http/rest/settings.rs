@@ -1,24 +1,23 @@
-//! `/api/v1/config`: the settings with which the daemon was started, each with its origin.
+//! `/api/v2/config`: the settings with which the daemon was started, each with its origin.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    config::{
-        cluster_keys,
-        keys::{KEYS, Key},
-        value::Value,
-    },
-    http::{HttpError, Route, Scope, serving::Daemon},
-    node::Node,
+use ipfs_kit_config::{
+    cluster_keys,
+    keys::{KEYS, Key},
+    value::Value,
 };
+use ipfs_kit_node::Node;
+
+use crate::http::{HttpError, Route, Scope, serving::Daemon};
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/config",
+            "/api/v2/config",
             Scope::Admin,
             "List the settings with which the daemon was started",
             list,

@@ -1,4 +1,4 @@
-//! `/api/v1/share`: makes a link to content at the gateway.
+//! `/api/v2/share`: makes a link to content at the gateway.
 
 use std::num::NonZeroU64;
 
@@ -7,12 +7,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::Kind;
+use ipfs_kit_node::Node;
+
 use super::{Json, session::gateway_url};
-use crate::{
-    base::Kind,
-    http::{Caller, HttpError, Route, Scope, params::Params, paths, rpc},
-    node::Node,
-};
+use crate::http::{Caller, HttpError, Route, Scope, params::Params, paths, rpc};
 
 const HOUR_SECONDS: u64 = 3600;
 const DEFAULT_TTL_SECONDS: u64 = 24 * HOUR_SECONDS;
@@ -21,13 +20,16 @@ const MAX_TTL_SECONDS: u64 = 30 * DEFAULT_TTL_SECONDS;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     let mut route = Route::post(
-        "/api/v1/share",
+        "/api/v2/share",
         Scope::Read,
         "Make a link to content at the gateway",
         share,
     )
     .duration("timeout", "Time limit for each missing block")
-    .note("As `share`. Without the scope `write`, a link lasts an hour at most.");
+    .note(
+        "As `share`. A node that is not private also announces the content. Without the scope \
+         `write` it does not, and a private node's link lasts an hour at most.",
+    );
     route.is_audited = true;
     vec![route]
 }
@@ -76,6 +78,9 @@ async fn share(
     let shared = paths::resolve_files(&node, &params, &request.path).await?;
     let stat = rpc::content(&node, &params)?.node_stat(&shared).await?;
     let cid = stat.cid;
+    if expires_ms.is_none() && caller.has(Scope::Write) {
+        node.content().publish(cid).await?;
+    }
 
     let path = match expires_ms {
         Some(end) => node

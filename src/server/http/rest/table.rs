@@ -2,16 +2,15 @@
 
 use serde_json::Value;
 
+use ipfs_kit_ipfs::content::repo_transfer::ImportEvent;
+
 use super::{
-    cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, task_batches,
+    cluster, cluster_config, content, doctor, jobs, members, peers, repo, task_batches,
     task_scopes, task_stream, tasks, waits,
 };
-use crate::{
-    content::repo_transfer::ImportEvent,
-    http::route::{
-        Group, Route,
-        Scope::{Admin, Read, Tasks},
-    },
+use crate::http::route::{
+    Group, Route,
+    Scope::{Admin, Read, Tasks},
 };
 
 /// Titles and rows, in the order of the reference page.
@@ -52,7 +51,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
 fn node() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/stat",
+            "/api/v2/stat",
             Read,
             "Show the type and size of a block",
             content::stat,
@@ -63,7 +62,7 @@ fn node() -> Vec<Route> {
         .duration("timeout", "Time limit for each missing block")
         .note("As `stat`."),
         Route::get(
-            "/api/v1/waits",
+            "/api/v2/waits",
             Read,
             "List the blocks that the node waits for",
             waits::waits,
@@ -71,30 +70,30 @@ fn node() -> Vec<Route> {
         .text(waits::REQUEST, "Only the waits of requests with this name")
         .note("The longest wait first, 100 at most; `peers` counts the connected peers."),
         Route::get(
-            "/api/v1/doctor",
+            "/api/v2/doctor",
             Read,
             "Check how well the node is connected",
             doctor::with_scanner,
         )
         .note("As `doctor`."),
         Route::get(
-            "/api/v1/swarm/resources",
+            "/api/v2/swarm/resources",
             Read,
             "Show connections, streams and their limits",
             peers::resources,
         )
         .note("As `swarm resources`."),
         Route::get(
-            "/api/v1/peers/scores",
+            "/api/v2/peers/scores",
             Read,
             "List all observed peers, the best first",
             peers::scores,
         ),
-        Route::post("/api/v1/peers/ban", Admin, "Ban a peer", peers::ban),
-        Route::post("/api/v1/peers/unban", Admin, "End a ban", peers::unban)
+        Route::post("/api/v2/peers/ban", Admin, "Ban a peer", peers::ban),
+        Route::post("/api/v2/peers/unban", Admin, "End a ban", peers::unban)
             .note("`seconds` is ignored."),
         Route::post(
-            "/api/v1/repo/export",
+            "/api/v2/repo/export",
             Admin,
             "Export the repo",
             repo::export,
@@ -102,7 +101,7 @@ fn node() -> Vec<Route> {
         .note("Every block, the pins and the root of the files tree, as frames.")
         .bytes("text/plain"),
         Route::post(
-            "/api/v1/repo/export/state",
+            "/api/v2/repo/export/state",
             Admin,
             "Export the repo's other data",
             repo::export_state,
@@ -113,7 +112,7 @@ fn node() -> Vec<Route> {
         )
         .bytes("text/plain"),
         Route::post(
-            "/api/v1/repo/import",
+            "/api/v2/repo/import",
             Admin,
             "Import another repo",
             repo::import,
@@ -128,53 +127,53 @@ fn node() -> Vec<Route> {
 fn cluster() -> Vec<Route> {
     vec![
         Route::post(
-            "/api/v1/cluster/init",
+            "/api/v2/cluster/init",
             Admin,
             "Create a cluster with this node as its master",
-            privacy::init,
+            cluster::init,
         ),
         Route::get(
-            "/api/v1/cluster/status",
+            "/api/v2/cluster/status",
             Read,
             "Show the cluster",
             super::member_names::status,
         )
         .note("As `cluster status`."),
         Route::get(
-            "/api/v1/cluster/names",
+            "/api/v2/cluster/names",
             Read,
             "List the members' names and labels",
             super::member_names::names,
         ),
         Route::get(
-            "/api/v1/cluster/peers",
+            "/api/v2/cluster/peers",
             Read,
             "List masters and workers",
             super::member_names::peers,
         )
         .note("As `members` of `cluster status`."),
         Route::get(
-            "/api/v1/cluster/leechers",
+            "/api/v2/cluster/leechers",
             Read,
             "List leechers with their last contact",
             super::leechers::list,
         ),
         Route::get(
-            "/api/v1/cluster/resources",
+            "/api/v2/cluster/resources",
             Read,
             "Show load, memory and disk space",
             cluster::resources,
         )
         .note("Of masters and workers, as `cluster resources`."),
         Route::get(
-            "/api/v1/cluster/alerts",
+            "/api/v2/cluster/alerts",
             Read,
             "List open alerts",
             cluster::alerts,
         )
         .note("As `cluster alerts`."),
         Route::get(
-            "/api/v1/cluster/alerts/events",
+            "/api/v2/cluster/alerts/events",
             Read,
             "Follow alerts",
             cluster::alert_events,
@@ -187,7 +186,7 @@ fn cluster() -> Vec<Route> {
         .lines::<Value>()
         .endless(),
         Route::get(
-            "/api/v1/cluster/backup",
+            "/api/v2/cluster/backup",
             Admin,
             "Download a backup, with the cluster's key",
             members::backup,
@@ -199,13 +198,13 @@ fn cluster() -> Vec<Route> {
 fn members() -> Vec<Route> {
     vec![
         Route::post(
-            "/api/v1/cluster/token",
+            "/api/v2/cluster/token",
             Admin,
             "Create a join token",
             cluster::token,
         ),
         Route::get(
-            "/api/v1/cluster/tokens",
+            "/api/v2/cluster/tokens",
             Admin,
             "List the join tokens that have not expired",
             cluster::tokens,
@@ -213,52 +212,52 @@ fn members() -> Vec<Route> {
         .note("As `cluster token ls`.")
         .unaudited(),
         Route::post(
-            "/api/v1/cluster/token/revoke",
+            "/api/v2/cluster/token/revoke",
             Admin,
             "Revoke a join token",
             cluster::revoke_token,
         ),
         Route::post(
-            "/api/v1/cluster/drain",
+            "/api/v2/cluster/drain",
             Admin,
             "Drain a member",
             members::drain,
         ),
         Route::post(
-            "/api/v1/cluster/undrain",
+            "/api/v2/cluster/undrain",
             Admin,
             "Stop draining a member",
             members::undrain,
         ),
         Route::post(
-            "/api/v1/cluster/remove",
+            "/api/v2/cluster/remove",
             Admin,
             "Remove a member",
             members::remove,
         )
         .note("A leecher that does not answer needs `force` too."),
         Route::post(
-            "/api/v1/cluster/set-role",
+            "/api/v2/cluster/set-role",
             Admin,
             "Change a member's role",
             members::set_role,
         )
         .note("Replies once the member is admitted in its new role."),
         Route::post(
-            "/api/v1/cluster/transfer-leader",
+            "/api/v2/cluster/transfer-leader",
             Admin,
             "Transfer the leadership",
             members::transfer_leader,
         ),
         Route::post(
-            "/api/v1/cluster/rekey",
+            "/api/v2/cluster/rekey",
             Admin,
             "Replace the cluster's key",
             super::rekey::rekey,
         )
         .note("The cluster's ID changes. Replies once the members that answer have switched."),
         Route::post(
-            "/api/v1/cluster/leave",
+            "/api/v2/cluster/leave",
             Admin,
             "Leave the cluster",
             members::leave,
@@ -269,7 +268,7 @@ fn members() -> Vec<Route> {
 fn cluster_settings() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/cluster/config",
+            "/api/v2/cluster/config",
             Admin,
             "Show the cluster's settings",
             cluster_config::settings,
@@ -277,7 +276,7 @@ fn cluster_settings() -> Vec<Route> {
         .note("As `cluster config show`.")
         .unaudited(),
         Route::post(
-            "/api/v1/cluster/config",
+            "/api/v2/cluster/config",
             Admin,
             "Change a setting",
             cluster_config::set,
@@ -288,7 +287,7 @@ fn cluster_settings() -> Vec<Route> {
              them back.",
         ),
         Route::get(
-            "/api/v1/cluster/config/history",
+            "/api/v2/cluster/config/history",
             Admin,
             "List the latest changes",
             cluster_config::history,
@@ -296,20 +295,20 @@ fn cluster_settings() -> Vec<Route> {
         .note("As `cluster config history`.")
         .unaudited(),
         Route::post(
-            "/api/v1/cluster/config/rollback",
+            "/api/v2/cluster/config/rollback",
             Admin,
             "Restore a revision",
             cluster_config::rollback,
         ),
         Route::post(
-            "/api/v1/cluster/config/propose",
+            "/api/v2/cluster/config/propose",
             Admin,
             "Propose a value",
             cluster_config::propose,
         )
         .note("As `cluster config propose`."),
         Route::post(
-            "/api/v1/cluster/config/vote",
+            "/api/v2/cluster/config/vote",
             Admin,
             "Vote on a proposal",
             cluster_config::vote,
@@ -324,7 +323,7 @@ fn tasks() -> Vec<Route> {
         early, in place of refusing new ones";
 
     vec![
-        Route::post("/api/v1/tasks", Tasks, "Submit a task", task_scopes::submit)
+        Route::post("/api/v2/tasks", Tasks, "Submit a task", task_scopes::submit)
             .flag("transient", transient)
             .note(
                 "Replies once a master has accepted the task; with `wait_ms`, when it ends or \
@@ -341,7 +340,7 @@ fn tasks() -> Vec<Route> {
                  kinds.",
             ),
         Route::post(
-            "/api/v1/tasks/batch",
+            "/api/v2/tasks/batch",
             Tasks,
             "Submit up to 1,000 tasks",
             task_batches::submit,
@@ -356,7 +355,7 @@ fn tasks() -> Vec<Route> {
              and submits none.",
         ),
         Route::post(
-            "/api/v1/tasks/stream",
+            "/api/v2/tasks/stream",
             Tasks,
             "Submit and follow up to 1,000 tasks",
             task_stream::open,
@@ -368,7 +367,7 @@ fn tasks() -> Vec<Route> {
         .note("The tasks are transient, and continue when the client leaves.")
         .lines::<task_stream::StreamLine>(),
         Route::post(
-            "/api/v1/tasks/run",
+            "/api/v2/tasks/run",
             Tasks,
             "Run a task on this node, without a cluster",
             task_scopes::run,
@@ -378,7 +377,7 @@ fn tasks() -> Vec<Route> {
              is kept for ten minutes.",
         ),
         Route::post(
-            "/api/v1/jobs",
+            "/api/v2/jobs",
             Tasks,
             "Run a job, which ends with the request",
             jobs::run_as,
@@ -394,7 +393,7 @@ fn tasks() -> Vec<Route> {
         )
         .note("`done` has the keys of `job run`.")
         .lines::<jobs::JobEvent>(),
-        Route::get("/api/v1/tasks", Read, "List tasks", tasks::page)
+        Route::get("/api/v2/tasks", Read, "List tasks", tasks::page)
             .or(Tasks)
             .text(
                 "state",
@@ -412,7 +411,7 @@ fn tasks() -> Vec<Route> {
                  and has no `next`.",
             ),
         of_task(Route::get(
-            "/api/v1/tasks/status",
+            "/api/v2/tasks/status",
             Read,
             "Show a task as the masters have it",
             tasks::status,
@@ -424,7 +423,7 @@ fn tasks() -> Vec<Route> {
              done.",
         ),
         of_task(Route::get(
-            "/api/v1/tasks/wait",
+            "/api/v2/tasks/wait",
             Read,
             "Wait for a task's end",
             tasks::wait,
@@ -432,7 +431,7 @@ fn tasks() -> Vec<Route> {
         .duration("timeout", "Time limit; a minute by default")
         .note("`kind`, `input` and `attempts` are null."),
         of_task(Route::get(
-            "/api/v1/tasks/result",
+            "/api/v2/tasks/result",
             Read,
             "Read a task's result, if a file",
             task_scopes::result,
@@ -440,7 +439,7 @@ fn tasks() -> Vec<Route> {
         .duration("timeout", "Time limit; a minute by default")
         .bytes("text/plain"),
         of_task(Route::get(
-            "/api/v1/tasks/output",
+            "/api/v2/tasks/output",
             Read,
             "Read the last attempt's log",
             task_scopes::output,
@@ -453,20 +452,20 @@ fn tasks() -> Vec<Route> {
              counts all bytes.",
         ),
         of_task(Route::get(
-            "/api/v1/tasks/explain",
+            "/api/v2/tasks/explain",
             Read,
             "Explain why a task runs where it does",
             tasks::explain,
         ))
         .note("As `task explain`."),
         Route::post(
-            "/api/v1/tasks/cancel",
+            "/api/v2/tasks/cancel",
             Tasks,
             "Cancel a task",
             tasks::cancel,
         ),
         Route::post(
-            "/api/v1/tasks/retry",
+            "/api/v2/tasks/retry",
             Tasks,
             "Submit the work of an ended task as a new task",
             task_scopes::retry,

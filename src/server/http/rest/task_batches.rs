@@ -1,4 +1,4 @@
-//! `/api/v1/tasks/batch`: submits many tasks in one request.
+//! `/api/v2/tasks/batch`: submits many tasks in one request.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,19 +6,16 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{HasKind, Kind, cbor, cid};
+use ipfs_kit_cluster::{ClusterError, TaskId, Via};
+use ipfs_kit_member::batches::{Accepted, BatchOptions, NewTask};
+use ipfs_kit_node::Node;
+
 use super::{
     Json,
     tasks::{RECEIPT_TIMEOUT, TaskReply, accepted_reply, is_transient},
 };
-use crate::{
-    base::{HasKind, Kind, cbor, cid},
-    cluster::{
-        ClusterError, TaskId, Via,
-        batches::{Accepted, BatchOptions, NewTask},
-    },
-    http::{Caller, HttpError, access::Work, params::Params},
-    node::Node,
-};
+use crate::http::{Caller, HttpError, access::Work, params::Params};
 
 /// The maximum number of tasks in one request.
 pub const MAX_TASKS: usize = 1_000;
@@ -112,7 +109,7 @@ pub(super) async fn submit(
         let with_position = |error: HttpError| {
             HttpError::new(error.kind, format!("task {} of the batch: {error}", at + 1))
         };
-        new.push(validate(&caller, task).map_err(with_position)?);
+        new.push(validate(&node, &caller, task).map_err(with_position)?);
     }
 
     let options = BatchOptions {
@@ -144,7 +141,11 @@ pub(super) async fn submit(
     Ok(axum::Json(reply))
 }
 
-pub(super) fn validate(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
+pub(super) fn validate(
+    node: &Node,
+    caller: &Caller,
+    task: &BatchTask,
+) -> Result<NewTask, HttpError> {
     caller.check_start(&Work::of_task(
         &task.kind,
         task.input.is_some(),
@@ -152,10 +153,12 @@ pub(super) fn validate(caller: &Caller, task: &BatchTask) -> Result<NewTask, Htt
     ))?;
 
     let input = task.input.as_deref().map(cid::parse).transpose()?;
+    let mut params = task.params.clone();
+    super::task_scopes::owners::mark(node, caller, &mut params);
     Ok(NewTask {
         kind: task.kind.clone(),
         input,
-        params: task.params.clone(),
+        params,
         priority: task.priority,
     })
 }
@@ -177,6 +180,7 @@ fn accepted_entry(accepted: Accepted, with_receipt: bool) -> BatchEntry {
 fn failed_entry(id: TaskId, error: &ClusterError) -> BatchEntry {
     let state = match error {
         ClusterError::Spec(_)
+        | ClusterError::Removed { .. }
         | ClusterError::Refused {
             kind: Kind::Invalid | Kind::Denied | Kind::Conflict | Kind::Busy,
             ..

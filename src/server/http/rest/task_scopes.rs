@@ -1,17 +1,18 @@
 //! The routes of [`tasks`] whose scopes depend on the task. Each checks its caller, then calls the
 //! public handler.
 
+pub(super) mod owners;
+
 use axum::{extract::State, response::Response};
+
+use ipfs_kit_cluster::model::TaskSpec;
+use ipfs_kit_node::Node;
 
 use super::{
     Json,
     tasks::{self, OutputReply, TaskIdRequest, TaskOrder, TaskReply, TaskReport},
 };
-use crate::{
-    cluster::model::TaskSpec,
-    http::{Caller, HttpError, Scope, access::Work, params::Params, paths},
-    node::Node,
-};
+use crate::http::{Caller, HttpError, access::Work, params::Params, paths};
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
@@ -23,6 +24,7 @@ pub(super) async fn submit(
 ) -> Reply<TaskReply> {
     caller.check_start(&work_of_order(&order))?;
     resolve_inputs(&node, &caller, order.input.iter_mut().collect()).await?;
+    owners::mark(&node, &caller, &mut order.params);
     tasks::submit_as(node, order, tasks::is_transient(&params)?).await
 }
 
@@ -60,6 +62,7 @@ pub(super) async fn retry(
         .task(tasks::parse_id(&request.0.id)?)
         .await?;
     caller.check_start(&work_of_spec(&task.spec))?;
+    owners::check(&node, &caller, &task.spec)?;
     tasks::retry(node, params, request).await
 }
 
@@ -68,7 +71,9 @@ pub(super) async fn result(
     caller: Caller,
     params: Params,
 ) -> Result<Response, HttpError> {
-    check_results(&node, &caller, &params).await?;
+    if let Some(task) = owners::record_to_check(&node, &caller, tasks::id(&params)?).await? {
+        check_results(&node, &caller, &task.spec)?;
+    }
     tasks::result(node, params).await
 }
 
@@ -77,18 +82,20 @@ pub(super) async fn output(
     caller: Caller,
     params: Params,
 ) -> Reply<OutputReply> {
-    check_results(&node, &caller, &params).await?;
+    // A job marks no task as the caller's, and the kinds that it may run have empty logs.
+    if let Some(task) = owners::record_to_check(&node, &caller, tasks::id(&params)?).await?
+        && caller
+            .check_results(&Work::of_stage(&task.spec.kind))
+            .is_err()
+    {
+        check_results(&node, &caller, &task.spec)?;
+    }
     tasks::output(node, params).await
 }
 
-async fn check_results(node: &Node, caller: &Caller, params: &Params) -> Result<(), HttpError> {
-    // The scope `read` covers every task, which saves a call to a master.
-    if caller.has(Scope::Read) {
-        return Ok(());
-    }
-
-    let task = node.online()?.cluster.task(tasks::id(params)?).await?;
-    caller.check_results(&work_of_spec(&task.spec))
+fn check_results(node: &Node, caller: &Caller, spec: &TaskSpec) -> Result<(), HttpError> {
+    caller.check_results(&work_of_spec(spec))?;
+    owners::check(node, caller, spec)
 }
 
 fn work_of_order(order: &TaskOrder) -> Work<'_> {

@@ -1,4 +1,4 @@
-//! `/api/v1/tasks/stream`: submits and follows many tasks in one request. Its reply has a line for
+//! `/api/v2/tasks/stream`: submits and follows many tasks in one request. Its reply has a line for
 //! each acceptance and each end, as it happens, so that no task waits for another.
 
 use std::time::Duration;
@@ -10,24 +10,25 @@ use futures::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use ipfs_kit_base::Kind;
+use ipfs_kit_cluster::{ClusterError, TaskId, Via};
+use ipfs_kit_member::{
+    Cluster,
+    batches::{Accepted, BatchOptions, Submission},
+};
+use ipfs_kit_node::Node;
 
 use super::{
     Json,
     task_batches::{self, BatchTask, MAX_TASKS},
     tasks::{self, RECEIPT_TIMEOUT, TaskReply, TaskReport},
 };
-use crate::{
-    base::Kind,
-    cluster::{
-        Cluster, ClusterError, TaskId, Via,
-        batches::{Accepted, BatchOptions, Submission},
-    },
-    http::{
-        Caller, HttpError,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use crate::http::{
+    Caller, HttpError,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// With `wait`, a task that ends within this time gets no line for its acceptance.
@@ -129,7 +130,7 @@ pub(super) async fn open(
     for (index, task) in order.tasks.iter_mut().enumerate() {
         let input = task.input.iter_mut().collect();
         let resolved = super::task_scopes::resolve_inputs(&node, &caller, input).await;
-        match resolved.and_then(|()| task_batches::validate(&caller, task)) {
+        match resolved.and_then(|()| task_batches::validate(&node, &caller, task)) {
             Ok(task) => {
                 let input = task.input.map(|cid| cid.to_string());
                 valid.push((index, task.kind.clone(), input));
@@ -153,6 +154,7 @@ pub(super) async fn open(
         needs_receipts: false,
         is_transient: true,
     };
+    let mut turns = wait_for_turns(&node, new.len(), options.timeout).await?;
     let submissions = cluster.submit_each(new, options).await?;
 
     for ((index, kind, input), submission) in valid.into_iter().zip(submissions) {
@@ -163,20 +165,57 @@ pub(super) async fn open(
             input,
             reports_end: order.wait,
         };
-        lines.push(task.lines(submission).flatten_stream().boxed());
+        let turn = turns.split(1);
+        let first = task.lines(submission).inspect(move |_| drop(turn));
+        lines.push(first.flatten_stream().boxed());
     }
 
     for (index, id) in (order.tasks.len()..).zip(order.follow) {
-        let line = follow(node.clone(), id).map(move |ended| match ended {
+        let line = follow(node.clone(), caller.clone(), id).map(move |ended| match ended {
             Ok(task) => StreamLine::ended(index, task),
             Err(error) => StreamLine::failed(index, error),
         });
         lines.push(line.into_stream().boxed());
     }
 
-    let bytes = reply::json_lines(lines.map(Ok)).boxed();
+    let bytes = reply::json_lines(read_ahead(&node, lines).map(Ok)).boxed();
     let bytes = reply::with_keep_alive(bytes).boxed();
     reply::stream(StreamType::Lines, params.trailers, bytes).await
+}
+
+/// Waits until `count` more tasks may be submitted, so that many streams do not add up in memory.
+async fn wait_for_turns(
+    node: &Node,
+    count: usize,
+    limit: Duration,
+) -> Result<OwnedSemaphorePermit, HttpError> {
+    let turns = node.submission_turns().acquire_many_owned(count as u32);
+    match tokio::time::timeout(limit, turns).await {
+        Ok(Ok(turns)) => Ok(turns),
+        _ => Err(HttpError::new(
+            Kind::Busy,
+            "this node is submitting too many tasks; try again later",
+        )),
+    }
+}
+
+/// Makes the lines whether or not the client reads them. A line is small, but the work for it takes
+/// kilobytes, and turns that other requests wait for.
+fn read_ahead(node: &Node, mut lines: SelectAll<Lines>) -> Lines {
+    // Each task has at most two lines.
+    let (sender, mut receiver) = mpsc::channel(2 * MAX_TASKS);
+    node.tasks().spawn("stream of tasks", async move {
+        loop {
+            let line = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                line = lines.next() => line,
+            };
+            let Some(line) = line else { return };
+            let _ = sender.try_send(line);
+        }
+    });
+    stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
 }
 
 /// A task of `tasks` that is on its way to the masters.
@@ -237,14 +276,14 @@ impl Submitted {
 }
 
 /// Waits for the end of an earlier task, and returns its record.
-async fn follow(node: Node, id: String) -> Result<TaskReport, HttpError> {
+async fn follow(node: Node, caller: Caller, id: String) -> Result<TaskReport, HttpError> {
     let id = tasks::parse_id(&id)?;
     let cluster = &node.online()?.cluster;
     let outcome = cluster.follow_outcome(id).await?;
     let record = cluster.ended_task(id).await?;
     tasks::hint_result(&node, &record);
 
-    let mut report = TaskReport::from(record);
+    let mut report = super::task_scopes::owners::report(&node, &caller, record);
     report.task.outcome_by = Some(outcome.certificate.peer.to_string());
     Ok(report)
 }

@@ -1,4 +1,4 @@
-//! `/api/v1/tasks`: submits, lists, follows and cancels tasks, and reads their results.
+//! `/api/v2/tasks`: submits, lists, follows and cancels tasks, and reads their results.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,27 +7,25 @@ use futures::TryStreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Json, invalid_cursor};
-use crate::{
-    base::{HasKind, Kind, Role, cid},
-    cluster::{
-        FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput,
-        TaskRecord, TaskState, Via,
-        batches::{Accepted, BatchOptions, NewTask},
-        model::handlers,
-    },
-    http::{
-        HttpError,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use ipfs_kit_base::{HasKind, Kind, Role, cid};
+use ipfs_kit_cluster::{
+    FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput,
+    TaskRecord, TaskState, Via, model::handlers,
+};
+use ipfs_kit_member::batches::{Accepted, BatchOptions, NewTask};
+use ipfs_kit_node::Node;
+
+use super::{Json, invalid_cursor, task_scopes::owners};
+use crate::http::{
+    Caller, HttpError,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// Default time limit for a receipt.
 pub(super) const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The request body of `POST /api/v1/tasks`.
+/// The request body of `POST /api/v2/tasks`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskRequest {
@@ -47,7 +45,7 @@ pub struct TaskRequest {
     pub timeout_ms: Option<u64>,
 }
 
-/// The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`].
+/// The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -182,7 +180,7 @@ pub struct TasksReply {
 
 /// A page of tasks, with their times and needs.
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct TaskPage {
+pub struct TaskPage {
     /// The tasks.
     tasks: Vec<TaskReport>,
     /// The cursor of the next page; null on the last.
@@ -258,12 +256,7 @@ pub struct FitReply {
 type Reply = Result<axum::Json<TaskReply>, HttpError>;
 
 /// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has
-/// ended.
-pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Reply {
-    submit_as(node, request, false).await
-}
-
-/// As [`submit`]. With `is_transient`, a full cluster may delete the task's record early.
+/// ended. With `is_transient`, a full cluster may delete the task's record early.
 pub(super) async fn submit_as(node: Node, request: TaskOrder, is_transient: bool) -> Reply {
     if request.kind.is_empty() {
         return Err(HttpError::invalid("missing field `kind`: the kind of task"));
@@ -346,15 +339,22 @@ pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Re
 }
 
 /// Waits for a task's outcome receipt.
-pub async fn wait(State(node): State<Node>, params: Params) -> Reply {
+pub(super) async fn wait(State(node): State<Node>, caller: Caller, params: Params) -> Reply {
     let id = id(&params)?;
     let limit = params.timeout()?.unwrap_or(RECEIPT_TIMEOUT);
     let cluster = &node.online()?.cluster;
 
+    let record = owners::record_to_check(&node, &caller, id).await?;
+    let may_read = record.is_none_or(|record| owners::may_read(&node, &caller, &record.spec));
+
     match cluster.wait_outcome(id, limit).await {
-        Ok(receipt) => Ok(axum::Json(receipt_reply(&receipt))),
+        Ok(receipt) if may_read => Ok(axum::Json(receipt_reply(&receipt))),
+        Ok(_) => {
+            let record = cluster.ended_task(id).await?;
+            Ok(axum::Json(owners::report(&node, &caller, record).task))
+        }
         Err(error) => {
-            let waits = if error.kind() == Kind::Timeout {
+            let waits = if error.kind() == Kind::Timeout && may_read {
                 cluster.task_waits(id).await?
             } else {
                 None
@@ -366,8 +366,9 @@ pub async fn wait(State(node): State<Node>, params: Params) -> Reply {
 }
 
 /// The state of a task in the masters' log; with `after` once it has changed.
-pub async fn status(
+pub(super) async fn status(
     State(node): State<Node>,
+    caller: Caller,
     params: Params,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
     let cluster = &node.online()?.cluster;
@@ -382,43 +383,40 @@ pub async fn status(
     };
 
     hint_result(&node, &record);
-    let waiting = if record.state.is_final() {
-        None
-    } else {
+    // The program of a task that was cancelled or has timed out may still be stopping.
+    let may_wait = !matches!(record.state, TaskState::Completed | TaskState::Failed);
+    let waiting = if may_wait && owners::may_read(&node, &caller, &record.spec) {
         cluster.task_waits(record.id).await?
+    } else {
+        None
     };
     Ok(axum::Json(TaskReport {
         waiting,
-        ..record.into()
+        ..owners::report(&node, &caller, record)
     }))
 }
 
-/// Makes a fetch of the task's result ask its worker first.
+/// Makes a fetch of the task's result ask its worker first, and no outsider.
 pub(super) fn hint_result(node: &Node, task: &TaskRecord) {
     if let (Some(result), Some(worker)) = (&task.result, task.worker) {
+        node.content().withhold(result);
         node.content().hint(result, worker);
     }
 }
 
 /// A page of the tasks in one state, in several or in all.
-pub async fn list(
+pub(super) async fn page(
     State(node): State<Node>,
-    params: Params,
-) -> Result<axum::Json<TasksReply>, HttpError> {
-    let TaskPage { tasks, next } = page(State(node), params).await?.0;
-    Ok(axum::Json(TasksReply {
-        tasks: tasks.into_iter().map(|report| report.task).collect(),
-        next,
-    }))
-}
-
-/// As [`list`], with the tasks' times and needs.
-pub(crate) async fn page(
-    State(node): State<Node>,
+    caller: Caller,
     params: Params,
 ) -> Result<axum::Json<TaskPage>, HttpError> {
+    let report = |record| owners::report(&node, &caller, record);
     if let Some(worker) = params.text("worker") {
-        return of_worker(&node, worker, &params).await;
+        let tasks = of_worker(&node, worker, &params).await?;
+        return Ok(axum::Json(TaskPage {
+            tasks: tasks.into_iter().map(report).collect(),
+            next: None,
+        }));
     }
 
     let mut states = states_to_list(params.text("state"))?;
@@ -442,7 +440,7 @@ pub(crate) async fn page(
         if let Some(last) = page.last() {
             let next = Some(format!("{state}/{}/{}", last.accepted_index, last.id));
             return Ok(axum::Json(TaskPage {
-                tasks: page.into_iter().map(TaskReport::from).collect(),
+                tasks: page.into_iter().map(report).collect(),
                 next,
             }));
         }
@@ -458,20 +456,16 @@ async fn of_worker(
     node: &Node,
     worker: &str,
     params: &Params,
-) -> Result<axum::Json<TaskPage>, HttpError> {
+) -> Result<Vec<TaskRecord>, HttpError> {
     if params.text("state").or(params.text("after")).is_some() {
         return Err(HttpError::invalid(
             "`worker` cannot be used with `state` or `after`",
         ));
     }
-    let worker = crate::base::id_text::decode(worker)
+    let worker = ipfs_kit_base::id_text::decode(worker)
         .map_err(|_| HttpError::invalid("invalid `worker`: expected a peer ID"))?;
 
-    let tasks = Box::pin(super::member_tasks::of(&node.online()?.cluster, worker)).await?;
-    Ok(axum::Json(TaskPage {
-        tasks: tasks.into_iter().map(TaskReport::from).collect(),
-        next: None,
-    }))
+    Ok(Box::pin(super::member_tasks::of(&node.online()?.cluster, worker)).await?)
 }
 
 /// The states that the parameter `state` selects, in the order in which they are listed.
@@ -492,13 +486,16 @@ fn states_to_list(filter: Option<&str>) -> Result<Vec<TaskState>, HttpError> {
 }
 
 /// Cancels a task.
-pub async fn cancel(
+pub(super) async fn cancel(
     State(node): State<Node>,
+    caller: Caller,
     Json(request): Json<TaskIdRequest>,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
-    let cluster = &node.online()?.cluster;
-    let record = cluster.cancel_task(parse_id(&request.id)?).await?;
-    Ok(axum::Json(record.into()))
+    let id = parse_id(&request.id)?;
+    owners::check_cancel(&node, &caller, id).await?;
+
+    let record = node.online()?.cluster.cancel_task(id).await?;
+    Ok(axum::Json(owners::report(&node, &caller, record)))
 }
 
 /// Submits the work of an ended task again.
@@ -520,11 +517,16 @@ pub async fn retry(
 }
 
 /// Explains why a task runs on its worker, or why it is not running.
-pub async fn explain(
+pub(super) async fn explain(
     State(node): State<Node>,
+    caller: Caller,
     params: Params,
 ) -> Result<axum::Json<ExplainReply>, HttpError> {
     let id = id(&params)?;
+    if let Some(record) = owners::record_to_check(&node, &caller, id).await? {
+        owners::check(&node, &caller, &record.spec)?;
+    }
+
     let TaskExplanation {
         state,
         reason,
@@ -656,7 +658,7 @@ pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
     )
 }
 
-/// The parameter `transient`. It is no key of the body, which earlier releases would refuse.
+/// The parameter `transient`.
 pub(super) fn is_transient(params: &Params) -> Result<bool, HttpError> {
     Ok(params.flag("transient")?.unwrap_or(false))
 }

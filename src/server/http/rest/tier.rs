@@ -1,4 +1,4 @@
-//! `/api/v1/tiers` and `/api/v1/cache`: S3 tiers, the disk cache, and their metrics.
+//! `/api/v2/tiers` and `/api/v2/cache`: S3 tiers, the disk cache, and their metrics.
 
 use std::fmt::Write;
 
@@ -6,34 +6,33 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Cid, cid};
+use ipfs_kit_ipfs::content::Incomplete;
+use ipfs_kit_node::Node;
+use ipfs_kit_store::{blocks::Amount, pins::OwnerKind};
+use ipfs_kit_tier::{ALERTS, DamagedPack, Tier, TierAlert, TierSpec};
+
 use super::{Json, doctor::Finding};
-use crate::{
-    base::{Cid, cid},
-    content::Incomplete,
-    http::{HttpError, Route, Scope, params::Params, paths},
-    node::Node,
-    store::{blocks::Amount, pins::OwnerKind},
-    tier::{ALERTS, DamagedPack, Tier, TierAlert, TierSpec},
-};
+use crate::http::{HttpError, Route, Scope, params::Params, paths};
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/tiers", Scope::Read, "List the S3 tiers", list),
+        Route::get("/api/v2/tiers", Scope::Read, "List the S3 tiers", list),
         Route::post(
-            "/api/v1/tiers",
+            "/api/v2/tiers",
             Scope::Admin,
             "Add an S3 tier, or change how it is reached",
             add,
         ),
         Route::post(
-            "/api/v1/tiers/remove",
+            "/api/v2/tiers/remove",
             Scope::Admin,
             "Remove an empty tier",
             remove,
         ),
         Route::get(
-            "/api/v1/tiers/status",
+            "/api/v2/tiers/status",
             Scope::Read,
             "Show what is archived, and the tiers' alerts",
             status,
@@ -41,37 +40,37 @@ pub(super) fn rows() -> Vec<Route> {
         .arg("Count only the blocks of this CID")
         .optional(),
         Route::post(
-            "/api/v1/tiers/check",
+            "/api/v2/tiers/check",
             Scope::Admin,
             "Compare the buckets with what they should have",
             check,
         ),
         Route::post(
-            "/api/v1/tiers/archive",
+            "/api/v2/tiers/archive",
             Scope::Admin,
             "Move content to a tier",
             archive,
         ),
         Route::post(
-            "/api/v1/tiers/restore",
+            "/api/v2/tiers/restore",
             Scope::Admin,
             "Move archived content to the disk",
             restore,
         ),
         Route::post(
-            "/api/v1/tiers/recover",
+            "/api/v2/tiers/recover",
             Scope::Admin,
             "Take over a node's content and pins from a tier",
             recover,
         ),
         Route::get(
-            "/api/v1/cache/stats",
+            "/api/v2/cache/stats",
             Scope::Read,
             "Show the hits of memory, disk, cache, S3 and network",
             stats,
         ),
         Route::post(
-            "/api/v1/cache/clear",
+            "/api/v2/cache/clear",
             Scope::Admin,
             "Empty the disk cache",
             clear,
@@ -174,6 +173,8 @@ pub struct TierRecovery {
     /// Whether the folder's list may lack the latest pins
     #[serde(default)]
     pub is_list_outdated: bool,
+    /// What else the recovery has changed
+    pub warnings: Vec<String>,
 }
 
 /// How much a check reads.
@@ -315,10 +316,13 @@ async fn recover(
     State(node): State<Node>,
     Json(request): Json<RecoverTier>,
 ) -> Reply<TierRecovery> {
-    let recovered = node
-        .tiering()
-        .recover(&request.name, request.from.as_deref())
-        .await?;
+    let (name, from) = (&request.name, request.from.as_deref());
+    let mut warnings = Vec::new();
+    if node.tiering().tiers.is_folder_private(name, from).await? {
+        warnings.extend(node.prepare_for_private_content().await?);
+    }
+
+    let recovered = node.tiering().recover(name, from).await?;
     let adopted = recovered.adopted;
     let incomplete = recovered.incomplete;
 
@@ -333,6 +337,7 @@ async fn recover(
         unlisted_blocks: recovered.unlisted_blocks,
         is_list_outdated: adopted.is_list_replaced
             || (adopted.is_list_outdated && recovered.unlisted_blocks > 0),
+        warnings,
     }))
 }
 

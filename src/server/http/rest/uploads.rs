@@ -1,4 +1,4 @@
-//! `/api/v1/uploads`: incremental uploads, in which the node asks for the blocks that it lacks.
+//! `/api/v2/uploads`: incremental uploads, in which the node asks for the blocks that it lacks.
 
 use std::io;
 
@@ -7,25 +7,27 @@ use futures::{StreamExt, TryStreamExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Json;
-use crate::{
-    base::{Cid, Hash, Kind, cid},
-    cluster::replication::Pool,
-    content::{AddOptions, ContentError, mfs::FilesPath},
+use ipfs_kit_base::{
+    Cid, Hash, Kind, cid,
     dag::{Chunking, ImportParams, Layout, SizeEstimation, dir::check_name, unixfs::Attributes},
-    http::{HttpError, Route, Scope, params::Params, rpc::add},
-    node::{
-        Node,
-        upload::{Received, Step, Supplier, Upload, UploadError},
-    },
-    registry::Collection,
 };
+use ipfs_kit_cluster::Pool;
+use ipfs_kit_datasets::Collection;
+use ipfs_kit_ipfs::content::{AddOptions, ContentError, mfs::FilesPath};
+use ipfs_kit_net::Audience;
+use ipfs_kit_node::{
+    Node,
+    upload::{Received, Step, Supplier, Upload, UploadError},
+};
+
+use super::Json;
+use crate::http::{HttpError, Route, Scope, params::Params, rpc::add};
 
 pub(super) fn rows() -> Vec<Route> {
     const AS_ADD: &str = "The query has the options of `/api/v0/add`.";
     vec![
         Route::post(
-            "/api/v1/uploads/terms",
+            "/api/v2/uploads/terms",
             Scope::Write,
             "Ask how to build and send a DAG",
             terms,
@@ -33,7 +35,7 @@ pub(super) fn rows() -> Vec<Route> {
         .note(AS_ADD)
         .unaudited(),
         Route::post(
-            "/api/v1/uploads",
+            "/api/v2/uploads",
             Scope::Write,
             "Begin an incremental upload",
             begin,
@@ -41,7 +43,7 @@ pub(super) fn rows() -> Vec<Route> {
         .arg("The CID of its root")
         .note(AS_ADD),
         Route::post(
-            "/api/v1/uploads/blocks",
+            "/api/v2/uploads/blocks",
             Scope::Write,
             "Send the blocks that an upload wants",
             blocks,
@@ -96,7 +98,7 @@ impl UploadRequest {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct UploadTerms {
+pub struct UploadTerms {
     pub import: ImportTerms,
     /// Whether the node is a master or a worker
     pub member: bool,
@@ -107,7 +109,7 @@ pub(crate) struct UploadTerms {
 /// Everything that determines CIDs: the options of the request, with the node's defaults.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ImportTerms {
+pub struct ImportTerms {
     chunker: String,
     trickle: bool,
     max_file_links: usize,
@@ -189,7 +191,7 @@ impl ImportTerms {
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct UploadReply {
+pub struct UploadReply {
     pub id: String,
     /// CIDs of the blocks to send next; empty when the upload is complete
     pub wanted: Vec<String>,
@@ -235,7 +237,13 @@ async fn begin(
         check_name(request.name.as_bytes())?;
     }
 
+    let is_for_push = params.flag("for-push")?.unwrap_or(false);
     let upload = Upload {
+        audience: if is_for_push {
+            Audience::Members
+        } else {
+            Audience::Everyone
+        },
         root: cid::parse(params.arg("root")?)?,
         bytes: request.bytes,
         options,
@@ -243,7 +251,6 @@ async fn begin(
         base: request.base.as_deref().map(cid::parse).transpose()?,
         version_of: request.version_of()?,
     };
-    let is_for_push = params.flag("for-push")?.unwrap_or(false);
     let task = UploadTask {
         node: node.clone(),
         upload,

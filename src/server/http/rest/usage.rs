@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/usage`: the bytes that the cluster keeps, by owner and by member.
+//! `/api/v2/cluster/usage`: the bytes that the cluster keeps, by owner and by member.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -6,19 +6,19 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{CollectMap, OrderBy, PeerId};
+use ipfs_kit_cluster::model::store_usage::StoreUsage;
+use ipfs_kit_member::{catalog::Owner, holds::RootUsage};
+use ipfs_kit_node::Node;
+
 use super::why::OwnerReply;
-use crate::{
-    base::{CollectMap, OrderBy, PeerId},
-    cluster::{catalog::Owner, holds::RootUsage, model::store_usage::StoreUsage},
-    http::{HttpError, Route, Scope},
-    node::Node,
-};
+use crate::http::{HttpError, Route, Scope};
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            "/api/v1/cluster/usage",
+            "/api/v2/cluster/usage",
             Scope::Read,
             "Show the bytes kept by owner and by member",
             usage,
@@ -68,8 +68,7 @@ pub struct MemberUsage {
     pub disk_free: Option<u64>,
     /// The smaller of the member's `storage.max` and its disk
     pub disk_total: Option<u64>,
-    /// All bytes of the member's block store; absent if it has not measured them in time, or runs
-    /// an earlier release
+    /// All bytes of the member's block store; absent if it has not measured them in time
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreReply>,
 }

@@ -1,10 +1,12 @@
-//! `/api/v1/waits`: the blocks that the node waits for from the network.
+//! `/api/v2/waits`: the blocks that the node waits for from the network.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{http::params::Params, node::Node};
+use ipfs_kit_node::Node;
+
+use crate::http::params::Params;
 
 /// The option that names a request, so that its waits can be listed.
 pub const REQUEST: &str = "request-id";

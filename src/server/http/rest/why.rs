@@ -1,26 +1,25 @@
-//! `/api/v1/why`: the holds that keep a CID, on this node and in its cluster.
+//! `/api/v2/why`: the holds that keep a CID, on this node and in its cluster.
 
 use axum::{Json, extract::State};
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::Cid;
+use ipfs_kit_cluster::ReplicaState;
+use ipfs_kit_member::{
+    Cluster,
+    catalog::{Owner, PinDetails},
+    holds::ClusterHolds,
+};
+use ipfs_kit_node::Node;
+use ipfs_kit_store::pins::{OwnerKind, same_root};
+
 use super::{
     bucket_risk::{self, BucketRisk},
     cluster_pins::{CopyReply, ReplicasReply},
 };
-use crate::{
-    base::Cid,
-    cluster::{
-        Cluster,
-        catalog::{Owner, PinDetails},
-        holds::ClusterHolds,
-        replication::ReplicaState,
-    },
-    http::{HttpError, Route, Scope, params::Params, paths},
-    node::Node,
-    store::pins::{OwnerKind, same_root},
-};
+use crate::http::{HttpError, Route, Scope, params::Params, paths};
 
 /// The maximum number of this node's holds that are listed.
 const MAX_LOCAL_HOLDS: usize = 1_000;
@@ -30,7 +29,7 @@ const CONCURRENT_ROOTS: usize = 16;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/why", Scope::Read, "List what keeps a CID", why)
+        Route::get("/api/v2/why", Scope::Read, "List what keeps a CID", why)
             .text("cid", "A root, or a block below one")
             .required()
             .note("As `why`."),
@@ -262,7 +261,7 @@ fn pinned_root(cid: &Cid, pin: PinDetails) -> HeldRoot {
         };
         let owner = match Owner::parse(&hold.id.owner) {
             Owner::Followed => OwnerReply {
-                owner: Some(hold.id.key),
+                owner: Some(hold.id.subject().to_owned()),
                 ..Owner::Followed.into()
             },
             owner => owner.into(),

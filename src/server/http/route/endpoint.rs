@@ -16,11 +16,10 @@ use axum::{
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use tower::{Layer, ServiceExt, service_fn};
 
+use ipfs_kit_node::Node;
+
 use super::{ReplyBody, Route, Scope, table};
-use crate::{
-    http::{access::Access, error, hub, pinning, rpc},
-    node::Node,
-};
+use crate::http::{access::Access, error, hub, pinning, rpc};
 
 /// The conventions of a path, chiefly the statuses of its errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +35,7 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    pub fn of(path: &str) -> Dialect {
+    pub(crate) fn of(path: &str) -> Dialect {
         match path.get(..8) {
             Some("/api/v0/") => Dialect::Kubo,
             Some("/api/v2/") => Dialect::V2,
@@ -46,7 +45,7 @@ impl Dialect {
     }
 
     /// The media type of JSON lines.
-    pub fn lines_type(self) -> &'static str {
+    pub(crate) fn lines_type(self) -> &'static str {
         if self == Dialect::V2 {
             "application/x-ndjson"
         } else {
@@ -71,7 +70,7 @@ pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
     let endpoint = |route: &'static Route, dialect| Endpoint {
         route,
         dialect,
-        access: Some(access.clone()),
+        access: access.clone(),
     };
     let mut router = crate::http::ui::router();
     for route in table().iter().chain(HUB.iter()) {
@@ -86,32 +85,13 @@ pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
         .with_state(node)
 }
 
-/// The `wanted` routes below `prefix`, with the prefix removed, for a program that controls access
-/// itself.
-pub(crate) fn unguarded(prefix: &str, wanted: fn(&str) -> bool) -> Router<Node> {
-    let mut router = Router::new();
-    for route in table() {
-        if let Some(path) = route.path.strip_prefix(prefix)
-            && wanted(path)
-        {
-            let endpoint = Endpoint {
-                route,
-                dialect: Dialect::of(route.path),
-                access: None,
-            };
-            router = router.route(path, endpoint.on_method());
-        }
-    }
-    router
-}
-
 /// A route at one of its paths. It does the work of middleware, whose layers would be cloned for
 /// every request.
 #[derive(Clone)]
 struct Endpoint {
     route: &'static Route,
     dialect: Dialect,
-    access: Option<Arc<Access>>,
+    access: Arc<Access>,
 }
 
 impl Endpoint {
@@ -123,16 +103,15 @@ impl Endpoint {
     }
 
     async fn respond(self, request: Request, node: Node) -> Response {
-        let mut response = match &self.access {
-            Some(access) => {
-                access
-                    .serve(self.route, request, |request| self.run(request, node))
-                    .await
-            }
-            None => self.run(request, node).await,
-        };
+        let run = |request| self.run(request, node);
+        let mut response = self.access.serve(self.route, request, run).await;
         if self.dialect == Dialect::Pinning {
             response = pinning::as_specified(response);
+        }
+
+        if response.status().is_client_error() {
+            let headers = response.headers_mut();
+            headers.insert(error::REVISION_HEADER, error::REVISION.into());
         }
 
         // Users' content must never run as a page of the API's origin.
@@ -180,11 +159,7 @@ impl Handler<(), Node> for Endpoint {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, node: Node) -> Self::Future {
-        let Some(cors) = self
-            .access
-            .as_ref()
-            .and_then(|access| access.cors(request.headers()))
-        else {
+        let Some(cors) = self.access.cors(request.headers()) else {
             return self.respond(request, node).boxed();
         };
 

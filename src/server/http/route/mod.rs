@@ -14,13 +14,14 @@ use axum::{extract::Request, handler::Handler, http::Method, response::Response}
 use futures::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
+use ipfs_kit_node::Node;
+
 pub use super::access::Scope;
-pub(super) use endpoint::{Dialect, guarded, unguarded};
-pub(crate) use params::{Param, ParamType};
+pub(super) use endpoint::{Dialect, guarded};
+pub use params::{Param, ParamType};
 pub(crate) use signature::Input;
 
 use super::{rest, rpc};
-use crate::node::Node;
 use signature::Signature;
 
 /// The body limit of requests that are not uploads.
@@ -63,7 +64,7 @@ pub enum ReplyBody {
 /// A row of the table.
 pub struct Route {
     pub method: Method,
-    /// The whole path. One under `/api/v1` is served under `/api/v2` too.
+    /// The whole path. One under `/api/v2` is served under `/api/v1` too.
     pub path: &'static str,
     /// A token needs one of these, or `admin`.
     pub scopes: Vec<Scope>,
@@ -87,7 +88,7 @@ pub struct Route {
 }
 
 /// All routes.
-pub(crate) fn table() -> &'static [Route] {
+pub fn table() -> &'static [Route] {
     static TABLE: LazyLock<Vec<Route>> = LazyLock::new(|| {
         let groups = rest::GROUPS.iter().chain(rpc::GROUPS);
         groups
@@ -179,15 +180,15 @@ impl Route {
 
     /// The paths at which the route is served, the newest API version last.
     pub fn paths(&self) -> impl Iterator<Item = String> {
-        let v2 = self
+        let v1 = self
             .path
-            .strip_prefix("/api/v1/")
-            .map(|rest| format!("/api/v2/{rest}"));
-        std::iter::once(self.path.to_owned()).chain(v2)
+            .strip_prefix("/api/v2/")
+            .map(|rest| format!("/api/v1/{rest}"));
+        v1.into_iter().chain([self.path.to_owned()])
     }
 
     /// The route's scopes as text, such as `read or tasks`.
-    pub fn scope_text(&self) -> String {
+    pub(crate) fn scope_text(&self) -> String {
         if self.is_public {
             return "none".into();
         }
@@ -208,7 +209,7 @@ impl Route {
     }
 
     /// Admits every valid token.
-    pub fn any_scope(self) -> Route {
+    pub(crate) fn any_scope(self) -> Route {
         Route {
             scopes: Scope::ALL.into(),
             ..self
@@ -226,7 +227,7 @@ impl Route {
     }
 
     /// Tells a caller without its scope that the node is alive, and nothing else.
-    pub fn liveness(self) -> Route {
+    pub(crate) fn liveness(self) -> Route {
         Route {
             is_liveness: true,
             ..self
@@ -234,7 +235,7 @@ impl Route {
     }
 
     /// Keeps a route that changes nothing and returns no secret out of the audit log.
-    pub fn unaudited(self) -> Route {
+    pub(crate) fn unaudited(self) -> Route {
         Route {
             is_audited: false,
             ..self
@@ -242,7 +243,7 @@ impl Route {
     }
 
     /// Keeps all but the first `arg` out of the audit log.
-    pub fn secret_args(self) -> Route {
+    pub(crate) fn secret_args(self) -> Route {
         Route {
             has_secret_args: true,
             ..self

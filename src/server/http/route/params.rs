@@ -61,7 +61,7 @@ impl Route {
         self.param(name, ParamType::Number, about)
     }
 
-    pub fn integer(self, name: &'static str, about: &'static str) -> Route {
+    pub(crate) fn integer(self, name: &'static str, about: &'static str) -> Route {
         self.param(name, ParamType::Integer, about)
     }
 
@@ -69,7 +69,7 @@ impl Route {
         self.param(name, ParamType::Duration, about)
     }
 
-    pub fn choice(
+    pub(crate) fn choice(
         self,
         name: &'static str,
         values: &'static [&'static str],

@@ -45,7 +45,7 @@ impl<T: Input, E> Input for Result<T, E> {
 }
 
 /// The result of a handler.
-pub(crate) trait Output {
+pub trait Output {
     /// The response body, if the type determines it.
     const BODY: Option<ReplyBody> = None;
 }

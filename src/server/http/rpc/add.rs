@@ -14,21 +14,22 @@ use futures::{StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
+use ipfs_kit_base::{
+    Cid, HasKind, Hash,
+    dag::{Chunking, ImportParams, Layout, cids::CidText, unixfs::Attributes},
+};
+use ipfs_kit_ipfs::content::{
+    AddEvent as Event, AddEventFilter, AddOptions, Added, Content,
+    mfs::{CpOptions, FilesPath},
+};
+use ipfs_kit_node::Node;
+
 use super::{
     content,
     form::{self, Form, Part},
     part,
 };
-use crate::{
-    base::{Cid, HasKind, Hash},
-    content::{
-        AddEvent as Event, AddEventFilter, AddOptions, Added, Content,
-        mfs::{CpOptions, FilesPath},
-    },
-    dag::{Chunking, ImportParams, Layout, cids::CidText, unixfs::Attributes},
-    http::{HttpError, UploadChecks, model::AddEvent, params::Params, reply},
-    node::Node,
-};
+use crate::http::{HttpError, UploadChecks, model::AddEvent, params::Params, reply};
 use backlog::Backlog;
 
 /// The capacity of the queue of events to the client.
@@ -43,7 +44,7 @@ const FAST_PROVIDE_OPTIONS: [&str; 3] =
     ["fast-provide-root", "fast-provide-dag", "fast-provide-wait"];
 
 /// Adds the files of the form.
-pub async fn add(
+pub(crate) async fn add(
     State(node): State<Node>,
     checks: UploadChecks,
     params: Params,
@@ -238,7 +239,7 @@ fn check_root_name(path: &[u8]) -> Result<(), HttpError> {
 }
 
 /// Copies a root into the files tree: into `to` when it ends with a slash, else to the path `to`.
-pub async fn copy_to_files(
+pub(crate) async fn copy_to_files(
     content: &Content,
     root: Cid,
     name: &str,
@@ -249,10 +250,15 @@ pub async fn copy_to_files(
     } else {
         to.clone()
     };
+    // All its blocks have just been stored.
+    let options = CpOptions {
+        lazy: true,
+        ..CpOptions::default()
+    };
 
     content
         .files()
-        .cp(&format!("/ipfs/{root}"), &to, &CpOptions::default(), true)
+        .cp(&format!("/ipfs/{root}"), &to, &options, true)
         .await
         .map_err(|error| {
             let message =
@@ -276,7 +282,7 @@ async fn read_symlink_target(mut part: Part<'_>) -> Result<Vec<u8>, HttpError> {
 }
 
 /// The options of the request, combined as in Kubo; `import` has the node's defaults.
-pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpError> {
+pub(crate) fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpError> {
     for refused in ["nocopy", "fscache"] {
         if params.flag(refused)? == Some(true) {
             return Err(HttpError::invalid(format!(
@@ -340,7 +346,10 @@ pub(super) fn warn_of_fast_provide(params: &Params) {
 }
 
 /// The `to-files` path in the files tree; empty means the root.
-pub fn to_files(params: &Params, options: &AddOptions) -> Result<Option<FilesPath>, HttpError> {
+pub(crate) fn to_files(
+    params: &Params,
+    options: &AddOptions,
+) -> Result<Option<FilesPath>, HttpError> {
     let Some(path) = params.text("to-files") else {
         return Ok(None);
     };
@@ -546,27 +555,5 @@ mod tests {
                 "{text}"
             );
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn an_interrupted_add_ends_with_an_error() {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::builder()
-            .repo(dir.path())
-            .offline()
-            .start()
-            .await
-            .unwrap();
-        node.tasks().stop();
-
-        let client = crate::http::Client::in_process(node.clone());
-        let refused = client
-            .add_bytes(b"a file", &Default::default())
-            .await
-            .unwrap_err()
-            .to_string();
-
-        assert!(refused.contains("stopping"), "{refused}");
-        node.stop().await;
     }
 }

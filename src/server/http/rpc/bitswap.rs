@@ -4,13 +4,14 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::form::Args;
-use crate::{
-    base::{Cid, OrderBy, PeerId},
+use ipfs_kit_base::{
+    Cid, OrderBy, PeerId,
     dag::cids::{self, CidText},
-    http::{HttpError, params::Params},
-    node::Node,
 };
+use ipfs_kit_node::Node;
+
+use super::form::Args;
+use crate::http::{HttpError, params::Params};
 
 /// The maximum number of wantlist entries in one reply.
 const MAX_WANTS: usize = 100_000;

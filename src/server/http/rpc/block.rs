@@ -3,25 +3,26 @@
 use axum::{Json, body::Body, extract::State, response::Response};
 use futures::stream;
 
+use ipfs_kit_base::{
+    Codec, Hash,
+    dag::{DagPath, codec::names},
+};
+use ipfs_kit_ipfs::content::BlockFormat;
+use ipfs_kit_node::Node;
+
 use super::{
     content,
     form::{self, Args, Form},
 };
-use crate::{
-    base::{Codec, Hash},
-    content::BlockFormat,
-    dag::{DagPath, codec::names},
-    http::{
-        HttpError,
-        model::{BlockReply, dag::Removed},
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use crate::http::{
+    HttpError,
+    model::{BlockReply, dag::Removed},
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// Returns the bytes of a block.
-pub async fn get(
+pub(super) async fn get(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Response<Body>, HttpError> {
@@ -37,7 +38,7 @@ pub async fn get(
 }
 
 /// Returns the size of a block.
-pub async fn stat(
+pub(super) async fn stat(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Json<BlockReply>, HttpError> {
@@ -53,7 +54,7 @@ pub async fn stat(
 }
 
 /// Stores each part of the form as a block; one JSON line for each.
-pub async fn put(
+pub(super) async fn put(
     State(node): State<Node>,
     params: Params,
     mut form: Form,
@@ -85,7 +86,7 @@ pub async fn put(
 }
 
 /// Removes blocks that are not pinned; one JSON line for each.
-pub async fn remove(
+pub(super) async fn remove(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Response<Body>, HttpError> {

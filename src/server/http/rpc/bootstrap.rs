@@ -7,12 +7,11 @@ use libp2p::multiaddr::Protocol;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Multiaddr, heavy, id_text};
+use ipfs_kit_node::Node;
+
 use super::{form::Args, swarm::peer_in};
-use crate::{
-    base::{Multiaddr, heavy, id_text},
-    http::HttpError,
-    node::Node,
-};
+use crate::http::HttpError;
 
 /// Kubo's keywords for its default peers.
 const DEFAULT_KEYWORDS: [&str; 2] = ["default", "auto"];
@@ -85,7 +84,9 @@ async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapRepl
 }
 
 /// Adds the public network's bootstrap peers.
-pub async fn add_default(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
+pub(crate) async fn add_default(
+    State(node): State<Node>,
+) -> Result<Json<BootstrapReply>, HttpError> {
     append(&node, node.auto_bootstrap_peers()).await
 }
 

@@ -1,32 +1,28 @@
 //! `cid/format`, `cid/base32`, `cid/inspect`, `cid/bases`, `cid/codecs` and `cid/hashes`. They need
 //! no blocks.
 
-use axum::{Json, Router, body::Body, response::Response};
+use axum::{Json, body::Body, response::Response};
 use futures::stream;
 
-use super::form::Args;
-use crate::{
-    base::{PeerId, id_text},
+use ipfs_kit_base::{
+    PeerId,
     dag::{
         cids::{self, BASES, Rewrite},
         codec::names,
     },
-    http::{
-        HttpError,
-        model::dag::{
-            CidFormatted, CidInspected, CodeAndName, InspectedBase, InspectedCodec, InspectedHash,
-        },
-        params::Params,
-        reply,
-        route::{self, Route, Scope},
-    },
-    node::Node,
+    id_text,
 };
 
-/// The routes below `/api/v0/cid`.
-pub fn routes() -> Router<Node> {
-    route::unguarded("/api/v0", |path| path.starts_with("/cid/"))
-}
+use super::form::Args;
+use crate::http::{
+    HttpError,
+    model::dag::{
+        CidFormatted, CidInspected, CodeAndName, InspectedBase, InspectedCodec, InspectedHash,
+    },
+    params::Params,
+    reply,
+    route::{Route, Scope},
+};
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {

@@ -6,19 +6,18 @@ use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::{Cid, Kind, cid, dag::DagPath, heavy};
+use ipfs_kit_node::Node;
+
 use super::{content, form::Args, resolve_all};
-use crate::{
-    base::{Cid, Kind, cid, heavy},
-    dag::DagPath,
-    http::{
-        HttpError, Route, Scope, UploadChecks,
-        params::Params,
-        rest::{
-            self,
-            cluster_pins::{self, ClusterPinsReply, PinsRequest, ReplicasReply},
-        },
+use crate::http::{
+    Caller, HttpError, Route, Scope, UploadChecks,
+    params::Params,
+    rest::{
+        self,
+        cluster_pins::{self, ClusterPinsReply, PinsRequest, ReplicasReply},
+        pin_changes,
     },
-    node::Node,
 };
 
 /// The number of concurrent calls to the leader for one request.
@@ -72,7 +71,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::post(
             "/api/v0/cluster/pin/rm",
             Scope::Write,
-            "Remove pins of the cluster",
+            "Remove the caller's pins of the cluster",
             remove,
         )
         .args("CIDs or paths"),
@@ -90,19 +89,20 @@ async fn roots(node: &Node, params: &Params) -> Result<Vec<Cid>, HttpError> {
     )
 }
 
-async fn request(node: &Node, params: &Params) -> Result<rest::Json<PinsRequest>, HttpError> {
+async fn request(node: &Node, params: &Params) -> Result<PinsRequest, HttpError> {
     let roots = roots(node, params).await?;
     heavy::step(size_of_val(roots.as_slice())).await;
-    Ok(rest::Json(PinsRequest {
+    Ok(PinsRequest {
         cids: roots.iter().map(Cid::to_string).collect(),
         copies: params.number("replication")?,
         min_copies: params.number("replication-min")?,
         max_copies: params.number("replication-max")?,
-    }))
+    })
 }
 
 async fn add(
     node: State<Node>,
+    caller: Caller,
     checks: UploadChecks,
     Args(params): Args,
 ) -> Result<Json<ClusterPinsReply>, HttpError> {
@@ -111,15 +111,17 @@ async fn add(
     }
 
     let request = request(&node, &params).await?;
-    cluster_pins::add(node, request).await
+    pin_changes::add_checked(&node, &caller, request.into()).await
 }
 
 async fn remove(
     node: State<Node>,
+    caller: Caller,
     Args(params): Args,
 ) -> Result<Json<ClusterPinsReply>, HttpError> {
     let request = request(&node, &params).await?;
-    cluster_pins::remove(node, request).await
+    let Json(reply) = pin_changes::remove(node, caller, rest::Json(request.into())).await?;
+    Ok(Json(reply.roots))
 }
 
 async fn status(node: State<Node>, params: Params) -> Result<Json<PinStatusPage>, HttpError> {

@@ -207,6 +207,6 @@ mod tests {
             "use routing/findprovs"
         );
         assert!(instead("/api/v0/files").unwrap().contains("files/cp"));
-        assert_eq!(instead("/api/v1/files"), None);
+        assert_eq!(instead("/api/v2/files"), None);
     }
 }

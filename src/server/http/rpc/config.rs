@@ -7,19 +7,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{
-    base::spawn_blocking,
-    config::{
-        ConfigError, Settings, keys,
-        kubo::{self, Change},
-        launch::Launch,
-        settings::Origin,
-        value::Value as Setting,
-        variables,
-    },
-    http::{HttpError, Route, Scope, params::Params},
-    node::Node,
+use ipfs_kit_base::spawn_blocking;
+use ipfs_kit_config::{
+    ConfigError, Settings, keys,
+    kubo::{self, Change},
+    launch::Launch,
+    settings::Origin,
+    value::Value as Setting,
+    variables,
 };
+use ipfs_kit_node::Node;
+
+use crate::http::{HttpError, Route, Scope, params::Params};
 
 pub(super) fn rows() -> Vec<Route> {
     vec![

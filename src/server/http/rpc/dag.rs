@@ -3,29 +3,31 @@
 use axum::{Json, body::Body, extract::State, response::Response};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use ipfs_kit_base::{
+    Codec, Hash,
+    dag::{
+        cids::CidText,
+        codec::{MAX_INPUT_BYTES, names},
+    },
+    heavy,
+};
+use ipfs_kit_ipfs::content::{CONCURRENT_PINS, DagStats, ExportOptions};
+use ipfs_kit_node::Node;
+
 use super::{
     content,
     form::{self, Args, Form},
     resolve_all,
 };
-use crate::{
-    base::{Codec, Hash, heavy},
-    content::{CONCURRENT_PINS, DagStats, ExportOptions},
-    dag::{
-        cids::CidText,
-        codec::{MAX_INPUT_BYTES, names},
+use crate::http::{
+    HttpError,
+    model::dag::{
+        CidLink, CidReply, DagStatReply, ImportEvent, ImportRoot, ImportStats, ResolveReply,
+        StatSummary,
     },
-    http::{
-        HttpError,
-        model::dag::{
-            CidLink, CidReply, DagStatReply, ImportEvent, ImportRoot, ImportStats, ResolveReply,
-            StatSummary,
-        },
-        params::Params,
-        reply,
-        route::{Route, Scope},
-    },
-    node::Node,
+    params::Params,
+    reply,
+    route::{Route, Scope},
 };
 
 /// The body limit of `dag/put`: a few values of the largest size.
@@ -308,7 +310,7 @@ async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Response<B
 
 fn summary(stats: &DagStats, text: CidText) -> StatSummary {
     let all: u64 = stats.roots.iter().map(|root| root.bytes).sum();
-    let root = |root: &crate::content::DagStat| DagStatReply {
+    let root = |root: &ipfs_kit_ipfs::content::DagStat| DagStatReply {
         cid: text.of(&root.cid),
         size: root.bytes,
         num_blocks: root.blocks,

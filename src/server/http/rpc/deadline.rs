@@ -12,16 +12,15 @@ use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Body as _;
 
-use crate::{
-    base::Kind,
-    http::{HttpError, params::Params, reply},
-};
+use ipfs_kit_base::Kind;
+
+use crate::http::{HttpError, params::Params, reply};
 
 /// Lets an operation with the same time limit fail first, because its error is more specific.
 const GRACE_DELAY: Duration = Duration::from_millis(100);
 
 /// Middleware that aborts requests after `timeout`.
-pub async fn enforce(params: Params, request: Request, next: Next) -> Response {
+pub(crate) async fn enforce(params: Params, request: Request, next: Next) -> Response {
     let limit = match params.time("timeout") {
         Ok(Some(limit)) => limit,
         Ok(None) => return next.run(request).await,

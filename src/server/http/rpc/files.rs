@@ -4,12 +4,13 @@ use axum::{Json, body::Body, extract::State, response::Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
-use super::{
-    content,
-    form::{self, Args, Form},
+use ipfs_kit_base::{
+    Codec, Hash,
+    dag::{DagPath, cids::CidText, unixfs::Attributes},
+    heavy, time,
 };
-use crate::{
-    base::{Codec, Hash, heavy, time},
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::{
     content::{
         ContentError, EntryKind,
         mfs::{
@@ -17,18 +18,21 @@ use crate::{
             WriteOptions,
         },
     },
-    dag::{DagPath, cids::CidText, unixfs::Attributes},
-    http::{
-        HttpError, UploadChecks,
-        model::files::{FlushReply, LsEntry, LsReply, MODE_DIR, MODE_SYMLINK, StatReply, go_mode},
-        params::Params,
-        paths,
-        reply::{self, StreamType},
-        route::{Route, Scope},
-    },
     names::ContentPath,
-    node::Node,
-    registry::is_reference,
+};
+use ipfs_kit_node::Node;
+
+use super::{
+    content,
+    form::{self, Args, Form},
+};
+use crate::http::{
+    HttpError, UploadChecks,
+    model::files::{FlushReply, LsEntry, LsReply, MODE_DIR, MODE_SYMLINK, StatReply, go_mode},
+    params::Params,
+    paths,
+    reply::{self, StreamType},
+    route::{Route, Scope},
 };
 
 /// The maximum number of directory entries in one chunk of a listing.
@@ -102,6 +106,10 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .args("Source and destination")
         .flag("force", "Replace an existing file")
+        .flag(
+            "lazy",
+            "Fetch blocks only when they are read; true by default; not in Kubo",
+        )
         .flag("parents", "Create missing parent directories")
         .flag("flush", "Make the change durable; true by default"),
         Route::post(
@@ -121,7 +129,11 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .args("The paths")
         .flag("recursive", "Remove directories too")
-        .flag("force", "Also ignore missing paths"),
+        .flag("force", "Also ignore missing paths")
+        .flag(
+            "only-empty",
+            "Remove only directories without entries; not in Kubo",
+        ),
         Route::post(
             "/api/v0/files/flush",
             Scope::Write,
@@ -496,6 +508,7 @@ async fn cp(State(node): State<Node>, checks: UploadChecks, params: Params) -> E
     let options = CpOptions {
         parents: flag(&params, &["parents", "p"], false)?,
         force: flag(&params, &["force"], false)?,
+        lazy: flag(&params, &["lazy"], true)?,
         style: style(&params)?.unwrap_or_default(),
     };
 
@@ -540,10 +553,18 @@ async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
     if !wants_flush(&params)? {
         let message = "files rm always flushes for safety. The --flush flag cannot be set to false \
             for this command";
-        return Err(HttpError::new(crate::base::Kind::Conflict, message));
+        return Err(HttpError::new(ipfs_kit_base::Kind::Conflict, message));
     }
 
     arg(&params, 0, "path")?;
+    if flag(&params, &["only-empty"], false)? {
+        for text in params.args() {
+            let path = FilesPath::parse(text).map_err(ContentError::from)?;
+            files(&node, &params)?.rmdir(&path).await?;
+        }
+        return Ok(());
+    }
+
     let paths: Vec<String> = params.args().map(str::to_owned).collect();
     let recursive = flag(&params, &["recursive", "r"], false)?;
     let force = flag(&params, &["force"], false)?;
@@ -560,7 +581,7 @@ async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
     }
     heavy::step(failures.iter().map(String::len).sum()).await;
     Err(HttpError::new(
-        crate::base::Kind::NotFound,
+        ipfs_kit_base::Kind::NotFound,
         format!("can't remove some files: {}", failures.join("; ")),
     ))
 }
@@ -612,7 +633,7 @@ async fn touch(State(node): State<Node>, params: Params) -> EmptyReply {
 async fn chroot(State(node): State<Node>, params: Params) -> Result<Json<FlushReply>, HttpError> {
     if !flag(&params, &["confirm"], false)? {
         let message = "this is a potentially destructive operation; pass --confirm to proceed";
-        return Err(HttpError::new(crate::base::Kind::Conflict, message));
+        return Err(HttpError::new(ipfs_kit_base::Kind::Conflict, message));
     }
 
     let root = match params.args().next() {

@@ -26,7 +26,8 @@ use axum::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
-use crate::base::heavy;
+use ipfs_kit_base::heavy;
+
 use crate::http::{HttpError, access::FormArgs, params::Params};
 
 /// The maximum number of bytes before a part begins; the parser buffers them.
@@ -98,7 +99,7 @@ pub struct Form {
 
 impl Form {
     /// The next part; skips the rest of the one before.
-    pub async fn next_part(&mut self) -> Result<Option<Part<'_>>, HttpError> {
+    pub(crate) async fn next_part(&mut self) -> Result<Option<Part<'_>>, HttpError> {
         let Form {
             parts: Some(parts),
             gate,
@@ -154,7 +155,7 @@ impl<S: Send + Sync> FromRequest<S> for Form {
 }
 
 /// The error for a missing file argument.
-pub fn missing(what: &str) -> HttpError {
+pub(super) fn missing(what: &str) -> HttpError {
     HttpError::usage(format!(
         "file argument '{what}' is required; send it as multipart/form-data"
     ))
@@ -208,29 +209,29 @@ fn add_lines(params: &mut Params, file: &[u8]) -> Result<(), HttpError> {
 }
 
 /// A part of a form.
-pub struct Part<'a> {
+pub(crate) struct Part<'a> {
     field: Field<'a>,
     gate: Arc<BodyGate>,
 }
 
 impl<'a> Part<'a> {
-    pub fn headers(&self) -> &HeaderMap {
+    pub(crate) fn headers(&self) -> &HeaderMap {
         self.field.headers()
     }
 
     /// The media type, in lower case and without parameters.
-    pub fn media_type(&self) -> Option<String> {
+    pub(crate) fn media_type(&self) -> Option<String> {
         let kind = self.field.content_type()?.split(';').next()?;
         Some(kind.trim().to_ascii_lowercase())
     }
 
     /// The next bytes.
-    pub async fn chunk(&mut self) -> Result<Option<Bytes>, HttpError> {
+    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, HttpError> {
         self.try_next().await.map_err(form_error)
     }
 
     /// All bytes, within the body limit of the request. The caller may decode them at once.
-    pub async fn bytes(mut self) -> Result<Bytes, HttpError> {
+    pub(crate) async fn bytes(mut self) -> Result<Bytes, HttpError> {
         let first = self.chunk().await?.unwrap_or_default();
         let Some(second) = self.chunk().await? else {
             heavy::step(first.len()).await;
@@ -247,7 +248,7 @@ impl<'a> Part<'a> {
     }
 
     /// The bytes as a stream.
-    pub fn pieces(self) -> impl Stream<Item = std::io::Result<Bytes>> + Send + use<'a> {
+    pub(crate) fn pieces(self) -> impl Stream<Item = std::io::Result<Bytes>> + Send + use<'a> {
         self.map_err(|e| std::io::Error::other(e.body_text()))
     }
 }

@@ -11,7 +11,7 @@ use super::{form::Form, part::PartHeaders};
 
 /// Parses the input as a form, and a form with the input's first line as part header: paths must
 /// not leave their root, and the content must be the bytes between the boundaries.
-pub fn upload(data: &[u8]) {
+pub(crate) fn upload(data: &[u8]) {
     let _ = parts(data.to_vec());
 
     let (line, content) = match data.iter().position(|byte| *byte == b'\n') {

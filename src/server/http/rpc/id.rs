@@ -5,24 +5,24 @@ use std::time::Duration;
 use axum::{Json, extract::State};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::{
-    base::PeerId,
-    config,
-    dag::cids,
-    http::{
-        HttpError,
-        model::{IdReply, VersionReply},
-        params::Params,
-    },
-    node::Node,
-    store::repo::LAYOUT,
+use ipfs_kit_base::{PeerId, dag::cids};
+use ipfs_kit_node::Node;
+use ipfs_kit_store::repo::LAYOUT;
+
+use crate::http::{
+    HttpError,
+    model::{IdReply, VersionReply},
+    params::Params,
 };
 
 /// How long to wait for the identify message of a new connection.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the identity of this node or of another peer, to which it connects if needed.
-pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply>, HttpError> {
+pub(super) async fn id(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<IdReply>, HttpError> {
     let own = node.peer_id();
     // `b58mh` is Kubo's name for the default form.
     let base = params
@@ -61,7 +61,7 @@ fn own_identity(node: &Node) -> IdReply {
     IdReply {
         public_key: data_encoding::BASE64.encode(&node.repo().keypair().public().encode_protobuf()),
         addresses: addresses.iter().map(|a| format!("{a}/p2p/{own}")).collect(),
-        agent_version: config::agent_version(),
+        agent_version: ipfs_kit_config::agent_version(),
         protocols,
         ..IdReply::default()
     }
@@ -115,7 +115,7 @@ fn embedded_key(peer: &PeerId) -> Option<&[u8]> {
 }
 
 /// Returns the version of this program.
-pub async fn version() -> Json<VersionReply> {
+pub(super) async fn version() -> Json<VersionReply> {
     Json(VersionReply {
         version: env!("CARGO_PKG_VERSION").into(),
         commit: String::new(),

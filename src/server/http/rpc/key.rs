@@ -5,15 +5,13 @@ use multibase::Base;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{PeerId, dag::cids, id_text};
+use ipfs_kit_ipfs::names::KeyInfo;
+use ipfs_kit_node::Node;
+use ipfs_kit_store::keys::OWN_KEY;
+
 use super::form::{Args, Form};
-use crate::{
-    base::{PeerId, id_text},
-    dag::cids,
-    http::{HttpError, Route, Scope, params::Params},
-    names::KeyInfo,
-    node::Node,
-    store::keys::OWN_KEY,
-};
+use crate::http::{HttpError, Route, Scope, params::Params};
 
 pub(super) fn rows() -> Vec<Route> {
     let rows = [
@@ -97,7 +95,7 @@ pub struct KeyVerifyReply {
 pub(super) struct IdText(Option<Base>);
 
 impl IdText {
-    pub fn of(params: &Params) -> Result<Self, HttpError> {
+    pub(super) fn of(params: &Params) -> Result<Self, HttpError> {
         Ok(IdText(match params.text("ipns-base").unwrap_or_default() {
             "" => Some(Base::Base36Lower),
             "b58mh" | "v0" => None,
@@ -105,7 +103,7 @@ impl IdText {
         }))
     }
 
-    pub fn id(self, id: PeerId) -> String {
+    pub(super) fn id(self, id: PeerId) -> String {
         self.0
             .and_then(|base| cids::of_peer(&id, base))
             .unwrap_or_else(|| id.to_string())

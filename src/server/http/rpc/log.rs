@@ -9,16 +9,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::level_filters::LevelFilter;
 
-use crate::{
-    base::Kind,
-    http::{
-        HttpError, Route, Scope,
-        log::{Levels, LogEntry, level_named, subsystems},
-        model::Strings,
-        params::Params,
-        reply,
-        serving::Daemon,
-    },
+use ipfs_kit_base::Kind;
+
+use crate::http::{
+    HttpError, Route, Scope,
+    log::{Levels, LogEntry, level_named, subsystems},
+    model::Strings,
+    params::Params,
+    reply,
+    serving::Daemon,
 };
 
 /// The requested levels, or a description of the change.

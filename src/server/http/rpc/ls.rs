@@ -3,24 +3,29 @@
 use axum::{Json, extract::State, response::IntoResponse, response::Response};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{content, form::Args};
-use crate::{
-    base::{OrderBy, heavy},
-    content::{Content, LsEntry, LsOptions},
+use ipfs_kit_base::{
+    OrderBy,
     dag::{DagPath, cids::CidText},
-    http::{
-        HttpError,
-        model::{LsLink, LsObject, LsReply},
-        paths, reply,
-    },
-    node::Node,
+    heavy,
+};
+use ipfs_kit_ipfs::content::{Content, LsEntry, LsOptions};
+use ipfs_kit_node::Node;
+
+use super::{content, form::Args};
+use crate::http::{
+    HttpError,
+    model::{LsLink, LsObject, LsReply},
+    paths, reply,
 };
 
 /// The maximum number of entries in a response without `stream`, which is sorted in memory.
 const MAX_SORTED: usize = 1_000_000;
 
 /// Lists directories: sorted in one response or, with `stream`, entry by entry as found.
-pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response, HttpError> {
+pub(super) async fn ls(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response, HttpError> {
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
     let flag = |name: &str| params.flag(name).map(|on| on.unwrap_or(true));

@@ -34,15 +34,19 @@ mod read;
 mod refs;
 mod repo;
 pub mod routing;
-mod stats;
+pub mod stats;
 pub mod swarm;
 mod table;
 
 use std::convert::Infallible;
 
-use axum::{Router, extract::Request, middleware, response::Response};
+use axum::{extract::Request, middleware, response::Response};
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt, future::BoxFuture, stream};
 use tower::{Layer, ServiceExt, service_fn};
+
+use ipfs_kit_base::dag::DagPath;
+use ipfs_kit_ipfs::content::{Content, ContentError};
+use ipfs_kit_node::Node;
 
 pub use part::go_mode;
 pub(super) use table::GROUPS;
@@ -51,18 +55,8 @@ use super::{
     HttpError,
     params::Params,
     rest::waits,
-    route::{self, BoxedHandler, Input, RequestBody},
+    route::{BoxedHandler, Input, RequestBody},
 };
-use crate::{
-    content::{Content, ContentError},
-    dag::DagPath,
-    node::Node,
-};
-
-/// The routes below `/api/v0`, without any check of the caller.
-pub fn routes() -> Router<Node> {
-    route::unguarded("/api/v0", |_| true)
-}
 
 impl Input for form::Args {}
 
@@ -103,6 +97,9 @@ pub(super) fn content(node: &Node, params: &Params) -> Result<Content, HttpError
 
     if params.flag("allow-big-block")?.unwrap_or(false) {
         content = content.with_big_blocks();
+    }
+    if params.flag("for-push")?.unwrap_or(false) {
+        content = content.for_members();
     }
     if let Some(request) = waits::request(params) {
         content = content.for_request(request);

@@ -4,15 +4,13 @@ use ::multibase::Base;
 use axum::response::Response;
 use bytes::Bytes;
 
+use ipfs_kit_base::{dag::cids, heavy, id_text};
+
 use super::form::Form;
-use crate::{
-    base::{heavy, id_text},
-    dag::cids,
-    http::{
-        HttpError, Route, Scope,
-        params::Params,
-        reply::{self, StreamType},
-    },
+use crate::http::{
+    HttpError, Route, Scope,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// The body limit; base2 takes eight times as much.

@@ -10,23 +10,22 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
+use ipfs_kit_base::{Kind, PeerId, time};
+use ipfs_kit_config::duration;
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::names::{ContentPath, Name, NameError, PublishOptions, Published, Record, Root};
+use ipfs_kit_node::Node;
+
 use super::{
     content,
     form::{Args, Form},
     key::{self, IdText},
 };
-use crate::{
-    base::{Kind, PeerId, time},
-    config::duration,
-    http::{
-        HttpError, Route, Scope,
-        model::dag::PathReply,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    names::{ContentPath, Name, NameError, PublishOptions, Published, Record, Root},
-    node::Node,
-    registry::is_reference,
+use crate::http::{
+    HttpError, Route, Scope,
+    model::dag::PathReply,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 const RECORD_TYPE: &str = "application/vnd.ipfs.ipns-record";

@@ -3,11 +3,13 @@
 
 use axum::http::{HeaderMap, header};
 
-use crate::{dag::unixfs::Attributes, http::params::unescape};
+use ipfs_kit_base::dag::unixfs::Attributes;
+
+use crate::http::params::unescape;
 
 /// The parsed headers of a part.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct PartHeaders {
+pub(crate) struct PartHeaders {
     /// The path as unescaped bytes; empty for unnamed content.
     pub path: Vec<u8>,
     /// Mode and modification time.
@@ -16,7 +18,7 @@ pub struct PartHeaders {
 
 impl PartHeaders {
     /// Parses the headers of a part. Malformed values count as absent.
-    pub fn read(headers: &HeaderMap) -> Self {
+    pub(super) fn read(headers: &HeaderMap) -> Self {
         // Parsed here because names need not be UTF-8.
         let value = headers
             .get(header::CONTENT_DISPOSITION)
@@ -153,7 +155,7 @@ fn attributes(query: &str) -> Attributes {
 
 /// Converts the permissions of a Go `FileMode`, which has its own bits for set-uid, set-gid and
 /// sticky.
-pub fn unix_mode(go: u32) -> u32 {
+pub(crate) fn unix_mode(go: u32) -> u32 {
     (go & 0xc0_0000) >> 12 | (go & 0x10_0000) >> 11 | go & 0o777
 }
 

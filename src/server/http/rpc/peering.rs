@@ -5,16 +5,15 @@ use futures::stream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::heavy;
+use ipfs_kit_config::address;
+use ipfs_kit_node::Node;
+
 use super::form::Args;
-use crate::{
-    base::heavy,
-    config::address,
-    http::{
-        HttpError,
-        model::RoutingPeer,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use crate::http::{
+    HttpError,
+    model::RoutingPeer,
+    reply::{self, StreamType},
 };
 
 /// A line of `swarm/peering/add` and `swarm/peering/rm`.
@@ -37,10 +36,10 @@ pub struct PeeringReply {
 }
 
 async fn lines(
-    peers: Vec<crate::base::PeerId>,
+    peers: Vec<ipfs_kit_base::PeerId>,
     trailers: bool,
 ) -> Result<Response<Body>, HttpError> {
-    let line = |peer: crate::base::PeerId| PeeringLine {
+    let line = |peer: ipfs_kit_base::PeerId| PeeringLine {
         id: peer.to_string(),
         status: "success".into(),
     };

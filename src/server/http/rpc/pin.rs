@@ -10,21 +10,21 @@ use axum::{
 };
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
-use super::{content, form::Args};
-use crate::{
-    base::{Cid, Kind, heavy},
-    content::{Content, PinEntry, PinFilter, PinProgress, PinType},
+use ipfs_kit_base::{
+    Cid, Kind,
     dag::{DagPath, cids::CidText},
-    http::{
-        HttpError, UploadChecks,
-        model::{
-            BadNode, PinEvent, PinLine, PinList, PinType as TypeReply, PinVerifyLine, PinsReply,
-        },
-        params::Params,
-        reply,
-    },
-    node::Node,
-    store::{PinKind, pins},
+    heavy,
+};
+use ipfs_kit_ipfs::content::{Content, PinEntry, PinFilter, PinProgress, PinType};
+use ipfs_kit_node::Node;
+use ipfs_kit_store::{PinKind, pins};
+
+use super::{content, form::Args};
+use crate::http::{
+    HttpError, UploadChecks,
+    model::{BadNode, PinEvent, PinLine, PinList, PinType as TypeReply, PinVerifyLine, PinsReply},
+    params::Params,
+    reply,
 };
 
 /// Kubo's clients compare the whole message with this text. With `explain` (not in Kubo), they get
@@ -55,7 +55,7 @@ fn name(params: &Params) -> Result<Option<String>, HttpError> {
 }
 
 /// Adds pins concurrently and fetches missing blocks; when one pin fails, the others stay.
-pub async fn add(
+pub(super) async fn add(
     State(node): State<Node>,
     checks: UploadChecks,
     Args(params): Args,
@@ -145,7 +145,7 @@ fn progress_events(
 }
 
 /// Removes pins: all of them, or none when one does not exist.
-pub async fn remove(
+pub(super) async fn remove(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Json<PinsReply>, HttpError> {
@@ -174,7 +174,7 @@ pub async fn remove(
 }
 
 /// Moves a recursive pin to another root.
-pub async fn update(
+pub(super) async fn update(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Json<PinsReply>, HttpError> {
@@ -203,7 +203,7 @@ pub async fn update(
 
 /// Checks that the DAGs of all recursive pins, or of the given paths, are complete. Lists
 /// incomplete ones, and with `verbose` complete ones too.
-pub async fn verify(
+pub(super) async fn verify(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Response<Body>, HttpError> {
@@ -265,7 +265,10 @@ fn filter(params: &Params) -> Result<PinFilter, HttpError> {
 }
 
 /// Lists pins; with `arg`, only those of the given paths.
-pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Response, HttpError> {
+pub(super) async fn list(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?.offline();
     let filter = filter(&params)?;

@@ -8,15 +8,16 @@ use futures::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::id_text,
-    http::{HttpError, Route, Scope, params::Params, paths, pinning::query, reply},
-    node::Node,
+use ipfs_kit_base::id_text;
+use ipfs_kit_node::{
+    Node,
     pinning::{
         remote::{Remote, Selection, Services},
         wire::{MAX_ADDRS, Pin, PinStatus, RequestStatus},
     },
 };
+
+use crate::http::{HttpError, Route, Scope, params::Params, paths, pinning::query, reply};
 
 /// A pin at a service.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -154,7 +155,7 @@ async fn selection(node: &Node, params: &Params) -> Result<Selection, HttpError>
 
     let mut texts = Vec::from_iter(query::cid_texts(params)?.map(str::to_owned));
     paths::replace_references(node, texts.iter_mut().collect()).await?;
-    let cids = texts.iter().map(|text| crate::base::cid::parse(text));
+    let cids = texts.iter().map(|text| ipfs_kit_base::cid::parse(text));
     Ok(Selection {
         name: params.text("name").map(str::to_owned),
         cids: cids.collect::<Result<_, _>>()?,

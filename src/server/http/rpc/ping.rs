@@ -7,15 +7,13 @@ use futures::{AsyncReadExt, AsyncWriteExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_base::{Kind, PeerId, dag::cids, random, time};
+use ipfs_kit_config::address;
+use ipfs_kit_net::Net;
+use ipfs_kit_node::Node;
+
 use super::{form::Args, swarm};
-use crate::{
-    base::{Kind, PeerId, random, time},
-    config::address,
-    dag::cids,
-    http::{HttpError, reply},
-    net::Net,
-    node::Node,
-};
+use crate::http::{HttpError, reply};
 
 const PROTOCOL: &str = "/ipfs/ping/1.0.0";
 /// The time between two pings, as in Kubo.

@@ -5,11 +5,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{
-    http::HttpError,
-    node::Node,
-    routing::{ProvideStat, provide::REANNOUNCE},
-};
+use ipfs_kit_ipfs::routing::{ProvideStat, provide::REANNOUNCE};
+use ipfs_kit_node::Node;
+
+use crate::http::HttpError;
 
 /// The reply of `provide/stat`.
 #[derive(Serialize, JsonSchema)]
@@ -42,7 +41,7 @@ pub async fn stat(State(node): State<Node>) -> Result<Json<StatReply>, HttpError
 }
 
 /// Begins to announce all roots again.
-pub async fn reprovide(State(node): State<Node>) -> Result<(), HttpError> {
+pub(crate) async fn reprovide(State(node): State<Node>) -> Result<(), HttpError> {
     node.online()?.routing.reprovide();
     Ok(())
 }

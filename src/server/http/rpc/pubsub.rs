@@ -7,15 +7,14 @@ use multibase::Base;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use ipfs_kit_node::Node;
+
 use super::form::{self, Form};
-use crate::{
-    http::{
-        HttpError, Route, Scope,
-        model::Strings,
-        params::Params,
-        reply::{self, StreamType},
-    },
-    node::Node,
+use crate::http::{
+    HttpError, Route, Scope,
+    model::Strings,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// A line of `pubsub/sub`.

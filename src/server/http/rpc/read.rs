@@ -8,21 +8,22 @@ use axum::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
-use super::{content, form::Args, resolve_all};
-use crate::{
+use ipfs_kit_datasets::{files_of, is_reference};
+use ipfs_kit_ipfs::{
     content::{EntryKind, TarMetadata},
-    http::{
-        HttpError, gzip,
-        params::Params,
-        reply::{self, StreamType},
-    },
     names::ContentPath,
-    node::Node,
-    registry::{files_of, is_reference},
+};
+use ipfs_kit_node::Node;
+
+use super::{content, form::Args, resolve_all};
+use crate::http::{
+    HttpError, gzip,
+    params::Params,
+    reply::{self, StreamType},
 };
 
 /// Streams the concatenated bytes of files; `offset` and `length` apply to the whole.
-pub async fn cat(
+pub(super) async fn cat(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Response<Body>, HttpError> {
@@ -78,7 +79,7 @@ pub async fn cat(
 /// Streams a file or directory as a tar archive whose paths begin with the CID or the last path
 /// segment, optionally compressed; with `compress` but without `archive`, a file's compressed bytes
 /// alone. `recorded` (not in Kubo) omits default modes and times.
-pub async fn get(
+pub(super) async fn get(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Response<Body>, HttpError> {

@@ -3,21 +3,24 @@
 use axum::{Json, body::Body, extract::State, response::Response};
 use futures::{StreamExt, TryStreamExt};
 
-use super::{content, form::Args, resolve_all};
-use crate::{
-    base::{Cid, Codec},
-    content::{Reference, RefsOptions},
+use ipfs_kit_base::{
+    Cid, Codec,
     dag::{DagPath, cids::CidText},
-    http::{
-        HttpError,
-        model::dag::{PathReply, RefLine},
-        params::Params,
-        paths, reply,
-        route::{Route, Scope},
-    },
+};
+use ipfs_kit_datasets::is_reference;
+use ipfs_kit_ipfs::{
+    content::{Reference, RefsOptions},
     names::ContentPath,
-    node::Node,
-    registry::is_reference,
+};
+use ipfs_kit_node::Node;
+
+use super::{content, form::Args, resolve_all};
+use crate::http::{
+    HttpError,
+    model::dag::{PathReply, RefLine},
+    params::Params,
+    paths, reply,
+    route::{Route, Scope},
 };
 
 /// This file's rows of the route table.
@@ -119,7 +122,10 @@ fn edge(found: &Reference, format: &str, text: CidText) -> String {
 }
 
 /// Lists all local blocks; as in Kubo with raw CIDs, because blocks are stored by multihash.
-pub async fn local(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
+pub(super) async fn local(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Response<Body>, HttpError> {
     let text = params.cid_text()?;
     let lines = content(&node, &params)?.local_refs().map(move |found| {
         let raw = found.map(|cid| Cid::new_v1(Codec::Raw.code(), *cid.hash()))?;

@@ -5,25 +5,23 @@ use std::time::Duration;
 use axum::{Json, body::Body, extract::State, response::Response};
 use futures::{StreamExt, stream};
 
+use ipfs_kit_base::{HasKind, Kind, dag::cids::CidText, units::plural};
+use ipfs_kit_config::duration;
+use ipfs_kit_ipfs::content::{ContentError, Repair, VerifyEvent};
+use ipfs_kit_member::Cluster;
+use ipfs_kit_node::Node;
+use ipfs_kit_store::{Fault, repo::LAYOUT};
+
 use super::{content, refs};
-use crate::{
-    base::{HasKind, Kind, units::plural},
-    cluster::Cluster,
-    config::duration,
-    content::{ContentError, Repair, VerifyEvent},
-    dag::cids::CidText,
-    http::{
-        HttpError,
-        model::{
-            dag::{CidLink, RefLine},
-            repo::{FaultReply, GcLine, RepoStat, RepoVersion, VerifyLine},
-        },
-        params::Params,
-        reply,
-        route::{Route, Scope},
+use crate::http::{
+    HttpError,
+    model::{
+        dag::{CidLink, RefLine},
+        repo::{FaultReply, GcLine, RepoStat, RepoVersion, VerifyLine},
     },
-    node::Node,
-    store::{Fault, repo::LAYOUT},
+    params::Params,
+    reply,
+    route::{Route, Scope},
 };
 
 /// This file's rows of the route table.
@@ -77,7 +75,7 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>
     let repo = content(&node, &params)?.repo().clone();
     let measured = repo.clone();
     let blocks = repo.blocks().stat();
-    let repo_size = crate::base::spawn_blocking(move || measured.disk_bytes())
+    let repo_size = ipfs_kit_base::spawn_blocking(move || measured.disk_bytes())
         .await
         .map_err(ContentError::joined)??;
 
@@ -106,6 +104,9 @@ async fn gc(State(node): State<Node>, params: Params) -> Result<Response<Body>, 
     let stream_errors = params.flag("stream-errors")?.unwrap_or(false);
     let text = params.cid_text()?;
 
+    if let Ok(online) = node.online() {
+        Box::pin(online.cluster.release_inputs()).await;
+    }
     let removed = content(&node, &params)?.collect();
     let lines = removed.flat_map(move |found| {
         let lines = match found {
@@ -170,7 +171,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
 
     let dir = node.repo().dir().to_owned();
     let id = node.repo().storage_id();
-    let cluster = crate::base::spawn_blocking(move || Cluster::check_files(&dir, id))
+    let cluster = ipfs_kit_base::spawn_blocking(move || Cluster::check_files(&dir, id))
         .await
         .map_err(ContentError::joined)?;
     let cluster = cluster

@@ -4,21 +4,18 @@ use axum::{body::Body, extract::State, response::Response};
 use data_encoding::BASE64;
 use futures::{StreamExt, stream};
 
+use ipfs_kit_base::{Kind, dag::cids, heavy};
+use ipfs_kit_ipfs::{content::RefsOptions, routing::provide::MAX_QUEUED};
+use ipfs_kit_net::ProviderRecord;
+use ipfs_kit_node::Node;
+
 use super::form::{Args, Form};
-use crate::{
-    base::{Kind, heavy},
-    content::RefsOptions,
-    dag::cids,
-    http::{
-        HttpError,
-        model::{RoutingEvent, RoutingPeer},
-        params::Params,
-        paths,
-        reply::{self, StreamType},
-    },
-    net::ProviderRecord,
-    node::Node,
-    routing::provide::MAX_QUEUED,
+use crate::http::{
+    HttpError,
+    model::{RoutingEvent, RoutingPeer},
+    params::Params,
+    paths,
+    reply::{self, StreamType},
 };
 
 /// Kubo's numbers of the routing event types.
@@ -128,7 +125,7 @@ pub async fn provide(
                 .collect::<Result<Vec<_>, _>>()?;
             let keys = cids
                 .into_iter()
-                .filter(crate::net::is_announced)
+                .filter(ipfs_kit_net::is_announced)
                 .map(|cid| cid.hash().to_bytes());
             let keys: Vec<_> = keys.collect();
             online.net.dht().announce(&keys, &|_| ()).await?;

@@ -8,14 +8,12 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_base::{dag::cids, time};
+use ipfs_kit_net::{Net, Traffic};
+use ipfs_kit_node::Node;
+
 use super::{bitswap, provide};
-use crate::{
-    base::time,
-    dag::cids,
-    http::{HttpError, Route, Scope, params::Params, reply},
-    net::{Net, Traffic},
-    node::Node,
-};
+use crate::http::{HttpError, Route, Scope, params::Params, reply};
 
 /// The time over which the first rates are measured, and the shortest interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
@@ -67,7 +65,7 @@ pub(super) fn rows() -> Vec<Route> {
 /// Total bytes since the start, and bytes per second.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct BandwidthLine {
+pub struct BandwidthLine {
     total_in: u64,
     total_out: u64,
     rate_in: f64,

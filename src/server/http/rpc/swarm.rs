@@ -8,20 +8,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use ipfs_kit_base::{Kind, Multiaddr, PeerId, dag::cids, heavy};
+use ipfs_kit_config::address;
+use ipfs_kit_net::{AddressFilter, Direction, NetError, Resource};
+use ipfs_kit_node::{Node, Online};
+
 use super::form::Args;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::{
-    base::{Kind, Multiaddr, PeerId, heavy},
-    config::address,
-    dag::cids,
-    http::{
-        HttpError,
-        model::{PeerIdentify, Strings, SwarmPeer, SwarmPeers},
-        params::Params,
-    },
-    net::{AddressFilter, Direction, NetError, Resource},
-    node::{Node, Online},
+use crate::http::{
+    HttpError,
+    model::{PeerIdentify, Strings, SwarmPeer, SwarmPeers},
+    params::Params,
 };
 
 /// Lists connected peers.
@@ -222,7 +220,7 @@ pub struct AutonatReply {
 }
 
 /// Shows which of the node's addresses others can reach, as AutoNAT has found.
-pub async fn autonat(State(node): State<Node>) -> Result<Json<AutonatReply>, HttpError> {
+pub(crate) async fn autonat(State(node): State<Node>) -> Result<Json<AutonatReply>, HttpError> {
     let found = node.online()?.net.peers().reachability();
     let texts = |addrs: &[Multiaddr]| addrs.iter().map(ToString::to_string).collect();
     let reachability = match (found.reachable.is_empty(), found.unreachable.is_empty()) {
@@ -269,8 +267,8 @@ async fn filters_named(params: &Params) -> Result<Vec<AddressFilter>, HttpError>
         .map_err(HttpError::invalid)
 }
 
-/// Adds address filters, until the daemon stops.
-pub async fn add_filters(
+/// Adds address filters, also for later starts.
+pub(crate) async fn add_filters(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Json<Strings>, HttpError> {
@@ -285,13 +283,17 @@ pub async fn add_filters(
             ));
         }
     }
+    let added = filters.clone();
+    node.change_saved_filters(|saved| saved.extend(added))
+        .await?;
+
     Ok(Json(Strings {
         strings: filters.iter().map(ToString::to_string).collect(),
     }))
 }
 
 /// Removes address filters; `all` removes all.
-pub async fn remove_filters(
+pub(crate) async fn remove_filters(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Json<Strings>, HttpError> {
@@ -303,6 +305,10 @@ pub async fn remove_filters(
         filters_named(&params).await?
     };
     filters.retain(|filter| peers.remove_filter(filter));
+    let removed = filters.clone();
+    node.change_saved_filters(move |saved| saved.retain(|filter| !removed.contains(filter)))
+        .await?;
+
     Ok(Json(Strings {
         strings: filters.iter().map(ToString::to_string).collect(),
     }))
@@ -317,7 +323,7 @@ pub async fn listen_addrs(
 }
 
 /// Lists the addresses that the node announces.
-pub async fn local_addrs(
+pub(crate) async fn local_addrs(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Json<Strings>, HttpError> {

@@ -1,19 +1,18 @@
 //! The rows of the route table for `/api/v0`.
 
+use ipfs_kit_base::MAX_BLOCK_BYTES;
+
 use super::{
     add, bitswap, block, bootstrap, id, ls, peering, pin, ping, provide, read, routing, swarm,
 };
-use crate::{
-    base::MAX_BLOCK_BYTES,
-    http::{
-        model::{
-            AddEvent, BlockReply, LsReply, PinEvent, PinLine, PinList, PinVerifyLine, RoutingEvent,
-            dag::Removed,
-        },
-        route::{
-            BODY_LIMIT_BYTES, Group, Route,
-            Scope::{Admin, Read, Write},
-        },
+use crate::http::{
+    model::{
+        AddEvent, BlockReply, LsReply, PinEvent, PinLine, PinList, PinVerifyLine, RoutingEvent,
+        dag::Removed,
+    },
+    route::{
+        BODY_LIMIT_BYTES, Group, Route,
+        Scope::{Admin, Read, Write},
     },
 };
 
@@ -61,7 +60,7 @@ fn content() -> Vec<Route> {
             .flag("roots-only", "Send no lines for the entries of folders")
             .flag(
                 "for-push",
-                "Keep the named roots for a push or a detached job, for a minute at most",
+                "Keep the named roots for a push or a job, for a minute at most, and announce them to members only",
             )
             .text("profile", "A named set of import parameters")
             .number("cid-version", "0 or 1")

@@ -25,19 +25,18 @@ use axum::{
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub(crate) use statistics::{RequestStatistics, Requests};
-pub(crate) use worker::AcceptorStatus;
+use ipfs_kit_base::{Kind, Tasks, time};
+use ipfs_kit_config::{ServingOptions, Settings};
+use ipfs_kit_web::{Acceptor, Handler, Server};
+
+pub use statistics::{RequestStatistics, Requests};
+pub use worker::AcceptorStatus;
 
 use super::{
     HttpError,
     log::LogControl,
     monitor::{BodySize, History, OperationMetrics, Readiness},
     route::Input,
-};
-use crate::{
-    base::{Kind, Tasks, time},
-    config::{ServingOptions, Settings},
-    web::{self, Acceptor, Handler, Server},
 };
 use worker::AcceptorSlot;
 
@@ -121,7 +120,7 @@ impl Serving {
         let draining = self.draining.clone();
         let group = tasks.clone();
 
-        let handler = web::handler(move |request, connection| {
+        let handler = ipfs_kit_web::handler(move |request, connection| {
             let responding = handler(request, connection);
             let serving = serving.clone();
             async move {
@@ -147,7 +146,7 @@ impl Serving {
     /// close a moment later.
     fn until_shutdown(&self, handler: Handler) -> Handler {
         let shutdown = self.shutdown.clone();
-        web::handler(move |request, connection| {
+        ipfs_kit_web::handler(move |request, connection| {
             let responding = if shutdown.is_cancelled() {
                 None
             } else {
@@ -168,7 +167,7 @@ impl Serving {
     fn measure(
         &self,
         operation: &'static str,
-        response: &web::Response,
+        response: &ipfs_kit_web::Response,
         elapsed: Duration,
     ) -> Option<BodySize> {
         // Kubo's API answers 500 to the caller's mistakes too.
@@ -233,11 +232,11 @@ impl Serving {
         self.started.elapsed()
     }
 
-    pub fn acceptor_count(&self) -> usize {
+    pub(crate) fn acceptor_count(&self) -> usize {
         self.slots.len()
     }
 
-    pub fn acceptors(&self) -> Vec<AcceptorStatus> {
+    pub(crate) fn acceptors(&self) -> Vec<AcceptorStatus> {
         self.slots
             .iter()
             .enumerate()
@@ -252,7 +251,7 @@ impl Serving {
             .sum()
     }
 
-    pub fn statistics(&self) -> RequestStatistics {
+    pub(crate) fn statistics(&self) -> RequestStatistics {
         let mut all = Requests::default();
         for slot in &self.slots {
             all.merge(&slot.state().requests);

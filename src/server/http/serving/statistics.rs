@@ -5,7 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::base::latencies::Latencies;
+use ipfs_kit_base::latencies::Latencies;
 
 /// The window over which the request rate is averaged, in seconds.
 const WINDOW_S: u64 = 60;
@@ -32,7 +32,7 @@ pub struct RequestStatistics {
 }
 
 #[derive(Default)]
-pub(crate) struct Requests {
+pub struct Requests {
     latencies: Latencies,
     failed: u64,
     /// The last seconds that had requests, and how many.
@@ -61,7 +61,7 @@ impl Requests {
         self.latencies.count()
     }
 
-    pub fn statistics(&self, now: Duration) -> RequestStatistics {
+    pub(crate) fn statistics(&self, now: Duration) -> RequestStatistics {
         let total = self.count();
         let since = now.as_secs().saturating_sub(WINDOW_S);
         let recent: u64 = self

@@ -9,15 +9,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::{Daemon, Requests, body};
-use crate::{
-    base::{
-        Kind, Tasks,
-        retry::{self, Retry},
-    },
-    http::{HttpError, Route},
-    web::{self, Acceptor, Handler, Server},
+use ipfs_kit_base::{
+    Kind, Tasks,
+    retry::{self, Retry},
 };
+use ipfs_kit_web::{Acceptor, Handler, Server};
+
+use super::{Daemon, Requests, body};
+use crate::http::{HttpError, Route};
 
 /// An acceptor of the API.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -50,11 +49,11 @@ pub(super) struct State {
 }
 
 impl AcceptorSlot {
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }
 
-    pub fn status(&self, id: usize) -> AcceptorStatus {
+    pub(super) fn status(&self, id: usize) -> AcceptorStatus {
         let state = self.state();
         AcceptorStatus {
             id,
@@ -135,7 +134,7 @@ pub(super) async fn supervise(
 fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Handler {
     // One `Arc` for all requests, because cloning a `CancellationToken` takes a lock.
     let shared = Arc::new((daemon, retired));
-    web::handler(move |mut request, connection| {
+    ipfs_kit_web::handler(move |mut request, connection| {
         let (daemon, _) = &*shared;
         let shared = shared.clone();
         let started = daemon.serving.uptime();

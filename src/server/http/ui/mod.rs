@@ -16,8 +16,9 @@ use data_encoding::HEXLOWER;
 use flate2::{Compression, write::GzEncoder};
 use sha2::{Digest, Sha256};
 
+use ipfs_kit_node::Node;
+
 use super::rest::session::gateway_url;
-use crate::node::Node;
 
 /// The names and contents of the files that are embedded in the program.
 const FILES: &[(&str, &[u8])] = include!("assets/list.in");

@@ -1,5 +1,5 @@
 // Prints, for every hash function that go-multihash has a name for, the CID that boxo gives the bytes "foo" under it, or
-// why it gives none: the oracle behind src/common/base/hashes.txt. Kubo's `add --hash` goes the same way: a name becomes a number,
+// why it gives none: the oracle behind src/base/hashes.txt. Kubo's `add --hash` goes the same way: a name becomes a number,
 // the digest has the function's own length, and the blockservice refuses what verifcid does not list.
 package main
 

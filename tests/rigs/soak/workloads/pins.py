@@ -77,7 +77,8 @@ class Pins(Workload):
         pin = self.random.choice(self.changeable())
         copies = MANY_COPIES if pin.hold.copies == 2 else 2
         self.promise_copies(pin, 2)
-        self.put(pin.hold.root, owner=pin.owner, name=pin.name, copies=copies)
+        body = {**self.choice(pin), "copies": copies}
+        self.insist([pin.hold.root], lambda: self.member().post("cluster/pins/update", body))
         self.promise_copies(pin, copies)
 
     def update(self) -> None:
@@ -140,14 +141,19 @@ class Pins(Workload):
     def put(self, cid: str, **options: Any) -> None:
         self.insist([cid], lambda: self.member().post("cluster/pins", {"cids": [cid], **options}))
 
+    def choice(self, pin: Pin) -> dict[str, Any]:
+        """Names a pin for an update, since another member may have made it."""
+        return {"from": pin.hold.root, "owner": pin.owner, "name": pin.name or ""}
+
     def move(self, pin: Pin, cid: str) -> None:
         self.used.add((pin.owner, cid))
-        body = {"from": pin.hold.root, "to": cid, "owner": pin.owner}
+        body = {**self.choice(pin), "to": cid}
         self.insist([pin.hold.root, cid], lambda: self.member().post("cluster/pins/update", body), done_if=404)
 
     def delete(self, owner: str | None, cid: str) -> None:
         # A late removal removes nothing more.
-        self.insist([], lambda: self.member().post("cluster/pins/rm", {"cids": [cid], "owner": owner}), done_if=404)
+        body = {"cids": [cid], "owner": owner, "all": True}
+        self.insist([], lambda: self.member().post("cluster/pins/rm", body), done_if=404)
 
     def keep(self, owner: str | None, name: str | None, content: Content, copies: int) -> None:
         """Waits for the copies of a new pin, as `cluster pin add --wait` does."""

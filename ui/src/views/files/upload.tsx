@@ -1,15 +1,15 @@
 /** Uploads into the files tree. They run one after another, and continue while the user is in other views. */
-import type { Entry } from 'ipfs-kit-sdk'
 import { FolderUp, Upload as UploadIcon, X } from 'lucide-preact'
 import { useLayoutEffect, useState } from 'preact/hooks'
-import { bytes, plural, reason } from '../../format'
+import { bytes, count, plural, reason } from '../../format'
 import { Bar, Card, IconButton } from '../../parts/basics'
 import { succeed } from '../../parts/dialog'
 import { client } from '../../state/session'
 import { Store, useStore } from '../../state/store'
 import { join, namesIn } from './paths'
+import { type LeftOut, type Selected, type Source, fromChooser, fromDrop, select } from './selection'
 
-type Picked = Entry & { content?: File }
+const MAX_NAMED = 20
 
 interface Upload {
   title: string
@@ -17,17 +17,21 @@ interface Upload {
   total: number
   cancel: AbortController
   error?: string
+  /** Set once the upload has ended, if it has left out entries. It then stays listed until it is dismissed. */
+  leftOut?: LeftOut
 }
 
 const uploads = new Store<Upload[]>([])
 let queue = Promise.resolve()
 
-addEventListener('beforeunload', (event) => uploads.value.some(({ error }) => !error) && event.preventDefault())
+const isRunning = ({ error, leftOut }: Upload) => !error && !leftOut
 
-const rootOf = ({ path }: Picked) => path.split('/', 1).join()
+addEventListener('beforeunload', (event) => uploads.value.some(isRunning) && event.preventDefault())
+
+const rootOf = ({ path }: Selected) => path.split('/', 1).join()
 
 /** Nothing is replaced: a second `a.txt` becomes `a (2).txt`. */
-function withFreeNames(entries: Picked[], taken: Set<string>): Picked[] {
+function withFreeNames(entries: Selected[], taken: Set<string>): Selected[] {
   const names = new Map<string, string>()
   for (const root of new Set(entries.map(rootOf))) {
     let name = root
@@ -43,7 +47,7 @@ function dismiss(upload: Upload) {
   uploads.set(uploads.value.filter((other) => other !== upload))
 }
 
-function upload(folder: string, pick: () => Picked[] | Promise<Picked[]>) {
+function upload(folder: string, sources: Source[]) {
   const state: Upload = { title: 'Waiting…', sent: 0, total: 0, cancel: new AbortController() }
   const update = (change: Partial<Upload>) => {
     Object.assign(state, change)
@@ -51,10 +55,8 @@ function upload(folder: string, pick: () => Picked[] | Promise<Picked[]>) {
   }
   uploads.set([...uploads.value, state])
   const send = async () => {
-    const picked = await pick()
-    const visible = picked.filter(({ path }) => !isHidden(path))
-    const hidden = picked.find(({ path }) => isHidden(path))
-    const entries = withFreeNames(visible, await namesIn(folder))
+    const { entries: selected, leftOut } = await select(sources)
+    const entries = withFreeNames(selected, await namesIn(folder))
     const roots = [...new Set(entries.map(rootOf))]
     const total = entries.reduce((sum, { content }) => sum + (content?.size ?? 0), 0)
     update({ title: roots.length > 3 ? plural(roots.length, 'item') : roots.join(', '), total })
@@ -65,42 +67,22 @@ function upload(folder: string, pick: () => Picked[] | Promise<Picked[]>) {
       signal: state.cancel.signal,
       onProgress: (sent) => update({ sent: Math.min(sent, total) }),
     })
-    dismiss(state)
-    succeed(`Added ${state.title}${hidden ? `, without hidden entries such as ${hidden.path}` : ''}`)
+
+    const omitted = leftOut.hidden.length + leftOut.ignored.length
+    if (omitted) update({ leftOut })
+    else dismiss(state)
+    const without = omitted
+      ? `, without ${plural(omitted, 'hidden or ignored entry', 'hidden or ignored entries')}`
+      : ''
+    succeed(`Added ${state.title}${without}`)
   }
   queue = queue.then(send).catch((error) => update({ error: reason(error) }))
 }
 
-async function walk(entry: FileSystemEntry): Promise<Picked[]> {
-  const path = entry.fullPath.slice(1)
-  // `upload` only reports a hidden entry, so its content is not read.
-  if (isHidden(path)) return [{ path }]
-  if (entry.isFile)
-    return [
-      {
-        path,
-        content: await new Promise<File>((resolve, reject) => (entry as FileSystemFileEntry).file(resolve, reject)),
-      },
-    ]
-  const reader = (entry as FileSystemDirectoryEntry).createReader()
-  const found: Picked[][] = [[{ path }]]
-  for (;;) {
-    const batch = await new Promise<FileSystemEntry[]>((resolve, reject) => reader.readEntries(resolve, reject))
-    if (!batch.length) return found.flat()
-    found.push(...(await Promise.all(batch.map(walk))))
-  }
-}
-
-/** As `add` does, folders leave out entries such as `.git` and `.env`. */
-const isHidden = (path: string) => path.includes('/.')
-
 export function UploadButtons({ folder }: { folder: string }) {
   const choose = (webkitdirectory: boolean) => {
     const input = Object.assign(document.createElement('input'), { type: 'file', multiple: true, webkitdirectory })
-    input.onchange = () =>
-      upload(folder, () =>
-        [...(input.files ?? [])].map((content) => ({ path: content.webkitRelativePath || content.name, content })),
-      )
+    input.onchange = () => upload(folder, fromChooser([...(input.files ?? [])]))
     input.click()
   }
   return (
@@ -129,7 +111,7 @@ export function DropZone({ folder }: { folder: string }) {
       if (event.type !== 'drop') return
       // The items are gone after this handler.
       const entries = [...event.dataTransfer.items].flatMap((item) => item.webkitGetAsEntry() ?? [])
-      upload(folder, async () => (await Promise.all(entries.map(walk))).flat())
+      upload(folder, entries.map(fromDrop))
     }
     for (const type of ['dragover', 'dragleave', 'drop'] as const)
       addEventListener(type, handle, { signal: listening.signal })
@@ -143,6 +125,14 @@ export function DropZone({ folder }: { folder: string }) {
   )
 }
 
+function PathList({ label, paths }: { label: string; paths: string[] }) {
+  if (!paths.length) return null
+
+  const named = paths.toSorted().slice(0, MAX_NAMED).join(', ')
+  const rest = paths.length > MAX_NAMED ? ` and ${count(paths.length - MAX_NAMED)} more` : ''
+  return <p>{`${label}: ${named}${rest}`}</p>
+}
+
 export function Uploads() {
   const all = useStore(uploads)
 
@@ -150,15 +140,28 @@ export function Uploads() {
   return (
     <Card title="Uploads">
       {all.map((upload) => {
-        const { title, sent, total, error } = upload
+        const { title, sent, total, error, leftOut } = upload
         return (
           <div key={upload} class="named">
             <div>
               <b>{title}</b>
-              <Bar label={title} share={error ? 1 : sent / total} tone={error ? 'bad' : 'busy'} />
-              <small role={error ? 'alert' : undefined}>{error ?? `${bytes(sent)} of ${bytes(total)}`}</small>
+              {leftOut ? (
+                <>
+                  <PathList label="Left out as hidden" paths={leftOut.hidden} />
+                  <PathList label="Left out by .ipfsignore" paths={leftOut.ignored} />
+                </>
+              ) : (
+                <>
+                  <Bar label={title} share={error ? 1 : sent / total} tone={error ? 'bad' : 'busy'} />
+                  <small role={error ? 'alert' : undefined}>{error ?? `${bytes(sent)} of ${bytes(total)}`}</small>
+                </>
+              )}
             </div>
-            <IconButton label={error ? 'Dismiss' : 'Cancel the upload'} icon={X} onClick={() => dismiss(upload)} />
+            <IconButton
+              label={isRunning(upload) ? 'Cancel the upload' : 'Dismiss'}
+              icon={X}
+              onClick={() => dismiss(upload)}
+            />
           </div>
         )
       })}

@@ -3,7 +3,7 @@ import type { Schemas } from 'ipfs-kit-sdk'
 import { FolderOpen, Info, RotateCw, X } from 'lucide-preact'
 import { count, date, sentence, short } from '../../format'
 import { Badge, Card, Figure, Heading, Id, Loaded, Notice } from '../../parts/basics'
-import { ask, perform } from '../../parts/dialog'
+import { ActionButton, ask } from '../../parts/dialog'
 import { Log } from '../../parts/log'
 import type { Output } from '../../parts/log-lines'
 import { PagedTable } from '../../parts/table'
@@ -75,10 +75,10 @@ export function Job({ id }: { id: string }) {
           </button>
         )}
         {can('tasks') && canRetry && (
-          <button onClick={() => perform(api.call('POST /api/v2/jobs/retry', { query: { id } }), 'The job runs again')}>
+          <ActionButton run={() => api.call('POST /api/v2/jobs/retry', { query: { id } })} done="The job runs again">
             <RotateCw />
             Retry
-          </button>
+          </ActionButton>
         )}
         {can('read') && job?.cid && (
           <a class="button primary" href={contentHref(job.cid)}>

@@ -1,5 +1,5 @@
 /** The jobs that this page runs on a lone peer. Each lasts as long as its request, and so as long as this page. */
-import type { Routes } from 'ipfs-kit-sdk'
+import { type Routes, type Schemas, TaskError } from 'ipfs-kit-sdk'
 import { client } from '../../state/session'
 
 /** Each holds one of the browser's six connections to the node. */
@@ -32,6 +32,10 @@ export async function runLocally(spec: Routes['POST /api/v2/jobs']['request']['b
     }
     client
       .runJob({ ...spec, parallel: 0 }, { onProgress, signal: request.signal })
+      .catch((error: unknown) => {
+        if (error instanceof TaskError) return error.reply as Schemas['JobOutput']
+        throw error
+      })
       .then(({ id }) => resolve(id ?? undefined), reject)
       .finally(() => running.delete(job))
   })

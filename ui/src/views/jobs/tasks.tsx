@@ -2,7 +2,7 @@
 import { FolderOpen, Info, ListChecks, RotateCw, X } from 'lucide-preact'
 import { date, sentence, short } from '../../format'
 import { Badge, Card, Choice, Empty, Figure, Heading, Id, Loaded, Notice } from '../../parts/basics'
-import { ask, perform } from '../../parts/dialog'
+import { ActionButton, ask } from '../../parts/dialog'
 import { Log } from '../../parts/log'
 import { PAGE_ROWS, Pager, Table, usePages } from '../../parts/table'
 import { useLive } from '../../state/live'
@@ -99,12 +99,8 @@ function cancel(id: string) {
   })
 }
 
-function retry(id: string) {
-  perform(
-    api.call('POST /api/v2/tasks/retry', { body: { id } }).then((task) => go('jobs', { task: task.id })),
-    'It runs again as a new task',
-  )
-}
+const retry = (id: string) =>
+  api.call('POST /api/v2/tasks/retry', { body: { id } }).then((task) => go('jobs', { task: task.id }))
 
 export function Task({ id }: { id: string }) {
   const { can } = useSession()
@@ -129,10 +125,10 @@ export function Task({ id }: { id: string }) {
               Cancel
             </button>
           ) : (
-            <button onClick={() => retry(id)}>
+            <ActionButton run={() => retry(id)} done="It runs again as a new task">
               <RotateCw />
               Retry
-            </button>
+            </ActionButton>
           ))}
         {can('read') && task?.input && (
           <a class="button" href={contentHref(task.input)}>

@@ -117,10 +117,7 @@ export function remove({ peer: member, name, state }: Member) {
         <p>
           It leaves the cluster for good. {!isLeecher && 'Drain it first, so that its copies move to other members.'}
         </p>
-        <Checkbox
-          name="force"
-          label={isLeecher ? 'Even if it is offline' : 'Even if the only copy of a pin is lost with it'}
-        />
+        {!isLeecher && <Checkbox name="force" label="Even if the only copy of a pin is lost with it" />}
       </>
     ),
     verb: 'Remove',

@@ -9,8 +9,8 @@ import { useQuery } from '../../state/query'
 import { contentHref, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
 import { versionHref } from '../registry/links'
-import { removePin } from './actions'
-import { Owner, pinName, versionsOwning } from './owners'
+import { PinActions, removeClusterPin } from './actions'
+import { Author, Owner, pinName, versionsOwning } from './owners'
 
 /** For copies about which the cluster says no more than their state. */
 const EXPLANATIONS: Record<string, string> = {
@@ -28,6 +28,9 @@ export function Copies({ cid }: { cid: string }) {
   const version = entries.find((entry) => entry.name && versionsOwning(entry))
   const named = version ?? entries.find(({ name }) => name) ?? entries[0]
   const name = named?.name
+  // An entry of another CID is an update that keeps this one until it is copied.
+  const usersPins = entries.filter((entry) => !entry.owner && entry.cid === query.data?.cid)
+  const onlyPin = usersPins.length === 1 ? usersPins[0] : undefined
   return (
     <>
       <Heading
@@ -48,8 +51,8 @@ export function Copies({ cid }: { cid: string }) {
             Retry failed copies
           </button>
         )}
-        {canPinInCluster && entries.some(({ owner }) => !owner) && (
-          <button onClick={() => removePin(true, { cid, name })}>
+        {canPinInCluster && onlyPin && (
+          <button onClick={() => removeClusterPin(onlyPin, entries.length === 1)}>
             <PinOff />
             Unpin
           </button>
@@ -92,12 +95,17 @@ export function Copies({ cid }: { cid: string }) {
             <Card title="Held by">
               <PagedTable
                 rows={entries}
-                rowKey={({ owner }) => owner ?? ''}
+                rowKey={({ revision }) => revision}
                 columns={{
-                  Owner: (entry) => (entry.owner ? <Owner pin={entry} /> : 'A user'),
+                  Owner: (entry) => (entry.owner ? <Owner pin={entry} /> : <Author pin={entry} />),
+                  Name: usersPins.length > 1 && (({ name }) => name),
                   Follows: entries.some(({ follows }) => follows) && (({ follows }) => follows),
                   Since: ({ created_ms }) => !!created_ms && date(created_ms),
                   Expires: ({ expires_ms }) => (expires_ms ? date(expires_ms) : 'never'),
+                  Actions:
+                    canPinInCluster &&
+                    usersPins.length > 1 &&
+                    ((pin) => usersPins.includes(pin) && <PinActions pin={pin} />),
                 }}
               />
             </Card>

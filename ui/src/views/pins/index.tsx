@@ -7,9 +7,9 @@ import { PAGE_ROWS, Pager, Table, usePages } from '../../parts/table'
 import { useQuery } from '../../state/query'
 import { type Params, contentHref, go, href } from '../../state/route'
 import { api, useSession } from '../../state/session'
-import { addPin, removePin } from './actions'
+import { PinActions, addPin, removeLocalPin } from './actions'
 import { Copies } from './copies'
-import { Owner, isOfJob, pinName } from './owners'
+import { Author, Owner, isOfJob, pinName } from './owners'
 
 /** More than a page, since some are hidden. */
 const LOCAL_PINS_PER_READ = 4 * PAGE_ROWS
@@ -106,7 +106,7 @@ function ClusterPins({ params }: { params: Params }) {
         {({ pins }) => (
           <Table
             rows={pins}
-            rowKey={({ cid, owner }) => `${cid} ${owner}`}
+            rowKey={({ revision }) => revision}
             columns={{
               Name: (pin) => (
                 <>
@@ -116,11 +116,21 @@ function ClusterPins({ params }: { params: Params }) {
                       held by <Owner pin={pin} />
                     </small>
                   )}
+                  {pin.author && (
+                    <small>
+                      pinned by <Author pin={pin} />
+                    </small>
+                  )}
                 </>
               ),
               CID: ({ cid }) => <Id id={cid} />,
               State: ({ state }) => state && <Badge state={state} />,
-              Copies: ({ complete, target }) => `${complete} of ${target}`,
+              Copies: ({ complete, target, copies }) => (
+                <>
+                  {complete} of {target}
+                  {!!copies && copies !== target && <small>this pin asks for {copies}</small>}
+                </>
+              ),
               Labels: ({ labels }) =>
                 Object.entries(labels)
                   .map((label) => label.join('='))
@@ -130,16 +140,7 @@ function ClusterPins({ params }: { params: Params }) {
                     </a>
                   )),
               Expires: ({ expires_ms }) => (expires_ms ? date(expires_ms) : 'never'),
-              Actions:
-                canPinInCluster &&
-                ((pin) =>
-                  !pin.owner && (
-                    <IconButton
-                      label={`Unpin ${pin.name || short(pin.cid)}`}
-                      icon={PinOff}
-                      onClick={() => removePin(true, pin)}
-                    />
-                  )),
+              Actions: canPinInCluster && ((pin) => !pin.owner && <PinActions pin={pin} />),
             }}
           >
             {q || state || pages.after ? (
@@ -197,7 +198,7 @@ function LocalPins({ params }: { params: Params }) {
                   <IconButton
                     label={`Unpin ${pin.name || short(pin.cid)}`}
                     icon={PinOff}
-                    onClick={() => removePin(false, pin)}
+                    onClick={() => removeLocalPin(pin)}
                   />
                 )),
             }}

@@ -1,5 +1,6 @@
 /** What a pin's owner and name say about its origin: a version, a job or a user. */
 import { short } from '../../format'
+import { useLive } from '../../state/live'
 import { href } from '../../state/route'
 import { split } from '../registry/links'
 
@@ -7,6 +8,7 @@ interface Pin {
   cid: string
   name?: string | null
   owner?: string | null
+  author?: string | null
 }
 
 /** `dataset:NAME` or `model:NAME`, if the pin keeps one of its versions. */
@@ -17,6 +19,13 @@ export const isOfJob = ({ name, owner }: Pin) => (owner ? owner.startsWith('job:
 
 /** A version gets its number, and its pin a name, when its push ends. */
 export const pinName = (pin: Pin) => pin.name || versionsOwning(pin) || short(pin.cid)
+
+/** The member or token that made a user's pin. */
+export function Author({ pin: { author } }: { pin: Pin }) {
+  const { nameOf } = useLive()
+  const [, kind, name = ''] = /^(member|token):(.+?)(?:@\w{46,})?$/.exec(author ?? '') ?? []
+  return <>{kind === 'member' ? nameOf(name) : kind ? `the token ${name}` : 'A user'}</>
+}
 
 export function Owner({ pin }: { pin: Pin }) {
   const versions = versionsOwning(pin)

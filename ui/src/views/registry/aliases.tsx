@@ -15,12 +15,13 @@ export function useCanTag(): boolean {
   return can('write') && role !== 'leecher'
 }
 
-function tag({ reference, id }: Version, alias: string, remove: boolean) {
+/** `expected` is the id of the version on which the user has seen the alias, or empty. */
+function tag({ reference, id }: Version, alias: string, expected: string, remove: boolean) {
   const { kind, name } = split(reference)
-  return api.call('POST /api/v2/registry/tag', { body: { kind, reference: `${name}@${id}`, alias, remove } })
+  return api.call('POST /api/v2/registry/tag', { body: { kind, reference: `${name}@${id}`, alias, expected, remove } })
 }
 
-/** The node's rule, `check_alias` in src/services/registry/reference.rs. */
+/** The node's rule, `check_alias` in src/datasets/reference.rs. */
 function problemOf(alias: string): string | undefined {
   const refusal = (why: string) => `${alias} cannot be an alias: ${why}.`
   if (alias === 'latest') return refusal('it always means the newest version')
@@ -70,6 +71,11 @@ function AliasField({ version }: { version: Version }) {
         {({ versions, warnings }) => (
           <>
             {notices(warnings)}
+            <input
+              type="hidden"
+              name="expected"
+              value={versions.find(({ aliases }) => aliases.includes(alias))?.id ?? ''}
+            />
             <p role="status">{problemOf(alias) ?? effectOf(alias, version, versions)}</p>
           </>
         )}
@@ -84,7 +90,7 @@ export function setAlias(version: Version) {
     body: <AliasField version={version} />,
     verb: 'Set the alias',
     async run(values) {
-      await tag(version, values('alias'), false)
+      await tag(version, values('alias'), values('expected'), false)
       return `${values('alias')} points to @${version.version}`
     },
   })
@@ -100,7 +106,7 @@ function removeAlias(version: Version, alias: string) {
     ),
     verb: 'Remove',
     isDestructive: true,
-    run: async () => `${alias} was removed from @${(await tag(version, alias, true)).version}`,
+    run: async () => `${alias} was removed from @${(await tag(version, alias, version.id, true)).version}`,
   })
 }
 

@@ -4,35 +4,36 @@
 //! folder's record, and that is unchanged since. Links are never followed.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, BufRead, BufReader},
-    os::unix::ffi::OsStrExt,
+    os::unix::{ffi::OsStrExt, fs::PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::is_repo;
-use crate::{
-    base::{
-        Cid, Codec,
-        cid::{Hash, Multihash},
-        platform::{self, WriteBack},
-    },
-    cli::{
-        content::pull::record::{Item, Items, Stamp},
-        upload::is_hidden,
-    },
-    http::rest::entries::EntryType,
+use ipfs_kit_base::{
+    Cid, Codec,
+    cid::{Hash, Multihash},
+    platform::{self, WriteBack},
 };
+use ipfs_kit_client::pull::record::{Item, Items, Stamp};
+use ipfs_kit_ipfs::content::Unsynced;
+use ipfs_kit_server::http::rest::entries::EntryType;
+
+use super::is_repo;
+use crate::cli::upload::is_hidden;
 
 /// A merge of the folder `from` into the folder `into`. Listed paths are relative to both.
 #[derive(Default)]
-pub struct Merge {
+pub(super) struct Merge {
     from: PathBuf,
     into: PathBuf,
     recorded: Items,
+    /// The job's local inputs inside `into`, by their canonical paths.
+    inputs: BTreeSet<PathBuf>,
     results: Vec<PathBuf>,
     /// Existing paths that have the name of a result but a different file type.
     conflicts: Vec<PathBuf>,
@@ -49,17 +50,26 @@ pub struct Merge {
 }
 
 impl Merge {
-    pub fn new(from: PathBuf, into: PathBuf, recorded: Items) -> Merge {
+    pub(super) fn new(
+        from: PathBuf,
+        into: PathBuf,
+        recorded: Items,
+        mut inputs: Vec<PathBuf>,
+    ) -> Merge {
+        // Ignore inputs outside the folder: a `--with` entry, such as the working folder, may
+        // contain it.
+        inputs.retain(|input| input.starts_with(&into));
         Merge {
             from,
             into,
             recorded,
+            inputs: inputs.into_iter().collect(),
             ..Merge::default()
         }
     }
 
     /// Classifies the entries of a subfolder that exists on both sides.
-    pub fn compare(&mut self, relative: &Path) -> io::Result<()> {
+    pub(super) fn compare(&mut self, relative: &Path) -> io::Result<()> {
         self.keep_recorded(relative);
         for path in entries(&self.into, relative)? {
             let is_staging = self.from.starts_with(self.into.join(&path));
@@ -96,31 +106,42 @@ impl Merge {
     /// Sorts an existing path, and the paths below it, into `stale` and `others`.
     fn classify_leftover(&mut self, path: PathBuf) -> io::Result<()> {
         let target = self.into.join(&path);
-        let is_protected = path.file_name().is_some_and(is_hidden) || is_repo(&target);
         let is_folder = target.symlink_metadata().is_ok_and(|found| found.is_dir());
         let is_earlier = self.is_earlier_result(&path);
+        let (stale_before, others_before) = (self.stale.len(), self.others.len());
 
         // A folder of the user may have results too.
-        let others_before = self.others.len();
-        if is_folder && !is_protected && (is_earlier || self.has_recorded_below(&path)) {
+        if is_folder && (is_earlier || self.has_recorded_below(&path)) {
             for entry in entries(&self.into, &path)? {
                 self.classify_leftover(entry)?;
             }
         }
-
         if is_earlier {
             self.keep_recorded(&path);
         }
-        if self.others.len() > others_before {
+
+        // A hidden folder such as `.git` belongs to a tool, which could not use a part of it.
+        let has_others = self.others.len() > others_before;
+        let stays_whole = self.is_in_input(&target)
+            || is_repo(&target)
+            || ((has_others || !is_earlier) && path.file_name().is_some_and(is_hidden));
+
+        if stays_whole {
+            self.stale.truncate(stale_before);
+            self.others.truncate(others_before);
+            self.others.push(path);
+        } else if has_others {
             // The folder stays for its entries, which are already listed.
-            return Ok(());
-        }
-        if is_earlier && !is_protected {
+        } else if is_earlier {
             self.stale.push(path);
         } else {
             self.others.push(path);
         }
         Ok(())
+    }
+
+    fn is_in_input(&self, target: &Path) -> bool {
+        target.ancestors().any(|path| self.inputs.contains(path))
     }
 
     /// Whether a job wrote this path, and it is unchanged. A file that cannot be read is not.
@@ -143,26 +164,18 @@ impl Merge {
     }
 
     /// Fails if the merge would leave no results, change an input or run into a conflict.
-    pub fn check(&self, mut inputs: Vec<PathBuf>, deletes: bool) -> io::Result<()> {
+    pub(super) fn check(&self, deletes: bool) -> io::Result<()> {
         if deletes && self.results.is_empty() && !self.stale.is_empty() {
             return Err(io::Error::other(
-                "the job has no results, so `--delete` would delete all earlier ones",
+                "the job has no results, so the earlier ones are kept; remove them, or choose \
+                 another folder for `-o`",
             ));
         }
 
-        // Ignore inputs outside the folder: a `--with` entry, such as the working folder, may
-        // contain it.
-        inputs.retain(|input| input.starts_with(&self.into));
-        inputs.sort();
-        let is_input = |path: &Path| {
-            inputs
-                .binary_search_by(|input| input.as_path().cmp(path))
-                .is_ok()
-        };
         if let Some(result) = self
             .results
             .iter()
-            .find(|result| self.into.join(result).ancestors().any(is_input))
+            .find(|result| self.is_in_input(&self.into.join(result)))
         {
             return Err(io::Error::other(format!(
                 "the result {} would change an input of the job",
@@ -174,7 +187,7 @@ impl Merge {
             let remedy = match self.others.iter().find(|other| other.starts_with(path)) {
                 Some(other) => format!("move {} away", other.display()),
                 None if deletes => continue,
-                None => "remove it, or pass `--delete`".into(),
+                None => "remove it, or run the whole job to its end".into(),
             };
             return Err(io::Error::other(format!(
                 "{} conflicts with a result of a different type; {remedy}",
@@ -184,8 +197,8 @@ impl Merge {
         Ok(())
     }
 
-    /// Changes the folder. `deleted` and `displaced` are complete also after an error.
-    pub fn apply(&mut self, deletes: bool) -> io::Result<()> {
+    /// Changes the folder durably. `deleted` and `displaced` are complete also after an error.
+    pub(super) fn apply(&mut self, deletes: bool) -> io::Result<()> {
         let named = |path: &Path, error| io::Error::other(format!("{}: {error}", path.display()));
 
         if deletes {
@@ -193,10 +206,21 @@ impl Merge {
                 self.delete(&path).map_err(|error| named(&path, error))?;
             }
         }
-        for path in std::mem::take(&mut self.results) {
-            self.place(&path).map_err(|error| named(&path, error))?;
+        let results = std::mem::take(&mut self.results);
+        for path in &results {
+            self.place(path).map_err(|error| named(path, error))?;
         }
-        Ok(())
+
+        let changed = results.iter().chain(&self.deleted);
+        let mut unsynced = Unsynced::default();
+        for folder in BTreeSet::from_iter(changed.filter_map(|path| path.parent())) {
+            let folder = self.into.join(folder);
+            // A folder of earlier results may be gone.
+            if folder.is_dir() {
+                unsynced.add_with(|| File::open(folder))?;
+            }
+        }
+        unsynced.sync()
     }
 
     fn delete(&mut self, path: &Path) -> io::Result<()> {
@@ -217,6 +241,7 @@ impl Merge {
         let source = self.from.join(path);
         let target = self.into.join(path);
 
+        keep_private(&source, &target)?;
         if target.symlink_metadata().is_ok() && !self.is_earlier_result(path) {
             // An equal file remains the user's: it may be the original that the job has copied.
             if matches(&target, &describe(&source)?) {
@@ -257,6 +282,21 @@ impl Merge {
 
         self.written.insert(key(path), item);
         Ok(())
+    }
+}
+
+/// Makes a file private that is to replace a private one, as `get` does.
+fn keep_private(new: &Path, old: &Path) -> io::Result<()> {
+    let mode_of = |path: &Path| {
+        let file = path.symlink_metadata().ok().filter(fs::Metadata::is_file)?;
+        Some(file.permissions().mode())
+    };
+
+    match (mode_of(new), mode_of(old)) {
+        (Some(mode), Some(old)) if old & 0o044 == 0 => {
+            fs::set_permissions(new, fs::Permissions::from_mode(mode & 0o700))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -11,32 +11,34 @@ use std::{
 
 use clap::Args;
 
-use self::merge::Merge;
-use crate::{
-    base::spawn_blocking,
-    cli::{
-        Failure,
-        content::pull::record::{Items, Record},
-        upload::failure,
-    },
-    http::Client,
-    jobs::name_some,
+use ipfs_kit_base::spawn_blocking;
+use ipfs_kit_client::{
+    Client,
+    pull::record::{Items, Record},
 };
+use ipfs_kit_jobs::name_some;
+
+use self::merge::Merge;
+use crate::cli::{Failure, upload::failure};
 
 #[derive(Args, Clone, Debug)]
-pub struct OutputArgs {
-    /// Write the results into this folder
+pub(super) struct OutputArgs {
+    /// Write the results into this folder, in place of the unchanged results of earlier runs
     #[arg(short, long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// If the job completes, delete the unchanged results of earlier runs from the output folder
-    #[arg(long, requires = "output")]
-    pub(super) delete: bool,
+    /// Has no effect, since `-o` always deletes earlier results. The guide of 0.3.0 shows it
+    #[arg(long = "delete", requires = "output", hide = true)]
+    _delete: bool,
 }
 
 impl OutputArgs {
-    /// Checks, before the job runs, that its results can go into the output folder. `inputs` are
-    /// the canonical paths of all inputs, and `over` those of `--over`.
-    pub fn check(&self, over: &[PathBuf], inputs: &[PathBuf]) -> Result<(), Failure> {
+    pub(super) fn is_set(&self) -> bool {
+        self.output.is_some()
+    }
+
+    /// Checks, before the job runs, that its results can go into the output folder. `over` has the
+    /// canonical paths of `--over`.
+    pub(super) fn check(&self, over: &[PathBuf]) -> Result<(), Failure> {
         let Some(folder) = &self.output else {
             return Ok(());
         };
@@ -48,17 +50,6 @@ impl OutputArgs {
         }
 
         let real = real_path(folder).map_err(|error| failure(folder, error))?;
-        if self.delete
-            && let Some(repo) = real.ancestors().find(|folder| is_repo(folder))
-        {
-            return Err(failure(
-                folder,
-                format!(
-                    "`--delete` could delete files of the repo {}",
-                    repo.display()
-                ),
-            ));
-        }
         if let Some(input) = over.iter().find(|input| real.starts_with(input)) {
             let reason = format!(
                 "the results would mix with the input {}; choose another folder for `-o`",
@@ -66,30 +57,24 @@ impl OutputArgs {
             );
             return Err(failure(folder, reason));
         }
-        if self.delete
-            && let Some(input) = inputs.iter().find(|input| input.starts_with(&real))
-        {
-            let reason = format!("`--delete` could delete the input {}", input.display());
-            return Err(failure(folder, reason));
-        }
         Ok(())
     }
 
-    /// Writes the results, and returns notes about the folder's other files.
-    pub async fn write(
+    /// Writes the results, and returns notes about the folder's other files. `is_whole` says that
+    /// the job has a result for all of its input, so that the other earlier results are outdated.
+    pub(super) async fn write(
         &self,
         client: &Client,
         cid: &str,
         inputs: &[PathBuf],
-        is_complete: bool,
+        is_whole: bool,
     ) -> Result<Vec<String>, Failure> {
         let mut notes = Vec::new();
         let Some(folder) = &self.output else {
             return Ok(notes);
         };
 
-        let deletes = self.delete && is_complete;
-        let written = write(client, cid, folder, inputs.to_vec(), deletes, &mut notes).await;
+        let written = write(client, cid, folder, inputs.to_vec(), is_whole, &mut notes).await;
         let merge = written.map_err(|reason| {
             notes.insert(
                 0,
@@ -100,18 +85,13 @@ impl OutputArgs {
 
         let folder = folder.display();
         if let Some(names) = names(&merge.stale) {
-            let hint = if self.delete {
-                "`--delete` keeps them until the job completes"
-            } else {
-                "pass `--delete` to remove them"
-            };
             notes.push(format!(
-                "{folder} also has files that are not results of this run: {names}; {hint}"
+                "{folder} keeps results of earlier runs until the whole job completes: {names}"
             ));
         }
         if let Some(names) = names(&merge.others) {
             notes.push(format!(
-                "kept files in {folder} that are hidden, edited or not recorded as results: {names}"
+                "kept files in {folder} that are inputs, edited or not recorded as results: {names}"
             ));
         }
         Ok(notes)
@@ -147,7 +127,7 @@ async fn write(
     fs::create_dir_all(folder)?;
     let into = folder.canonicalize()?;
 
-    // The folder changes only when all results are on its disk.
+    // The folder changes only when all results are on its disk: `get` syncs them.
     let staging = tempfile::Builder::new()
         .prefix(".ipfs-kit-")
         .suffix(".part")
@@ -165,9 +145,9 @@ async fn write(
     };
     let merging = spawn_blocking(move || {
         let _staging = staging;
-        let mut merge = Merge::new(from, into, recorded);
+        let mut merge = Merge::new(from, into, recorded, inputs);
         merge.compare(Path::new(""))?;
-        merge.check(inputs, deletes)?;
+        merge.check(deletes)?;
 
         let applied = merge.apply(deletes);
         io::Result::Ok((merge, applied))
@@ -194,7 +174,7 @@ async fn write(
         record.items = std::mem::take(&mut merge.written);
         record.finish().await
     };
-    if let Err(Failure::Message(error)) = saving.await {
+    if let Err(error) = saving.await {
         notes.push(format!(
             "later jobs will treat these results as your own files: {error}"
         ));

@@ -3,8 +3,11 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
+use ipfs_kit_base::cid;
+use ipfs_kit_cluster::model::bundle::Python;
+
 use super::{Packer, requirements::Requirements, temporary_folder, uv};
-use crate::{base::cid, cli::Failure, cluster::model::bundle::Python};
+use crate::cli::Failure;
 
 impl Packer<'_> {
     /// Builds an environment for each of `pythons`, and returns their CIDs by name. A Python that

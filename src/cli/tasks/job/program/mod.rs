@@ -14,24 +14,22 @@ use std::{
 
 use clap::Args;
 
+use ipfs_kit_base::{HasKind, Kind, cid};
+use ipfs_kit_client::{AddOptions, Client, ClientError, routes};
+use ipfs_kit_cluster::model::bundle::{MANIFEST, MAX_MANIFEST_BYTES, Manifest};
+use ipfs_kit_ipfs::{content::WalkOptions, names::ContentPath};
+use ipfs_kit_jobs::{BundleParts, Job, PackedBundle, WorkerPythons, shell_option};
+
 use self::source::Source;
-use crate::{
-    base::{HasKind, Kind, cid},
-    cli::{
-        Context, Failure, Need, json_help,
-        node::daemon::Stop,
-        reach,
-        tasks::task::{Line, pair},
-    },
-    cluster::model::bundle::{MANIFEST, MAX_MANIFEST_BYTES, Manifest},
-    content::WalkOptions,
-    http::{Client, ClientError, client::AddOptions},
-    jobs::{BundleParts, Job, PackedBundle, WorkerPythons, shell_option},
-    names::ContentPath,
+use crate::cli::{
+    Context, Failure, Need, json_help,
+    node::daemon::Stop,
+    reach,
+    tasks::task::{Line, pair},
 };
 
 #[derive(Args, Clone, Debug, Default, PartialEq)]
-pub struct ProgramArgs {
+pub(super) struct ProgramArgs {
     /// The file to run in the program's folder [default: main.py, __main__.py or main]
     #[arg(long, value_name = "NAME")]
     entry: Option<String>,
@@ -49,7 +47,7 @@ pub struct ProgramArgs {
 
 impl ProgramArgs {
     /// The options as they are typed in a shell.
-    pub fn to_words(&self) -> Vec<String> {
+    pub(super) fn to_words(&self) -> Vec<String> {
         let mut words = Vec::from_iter(self.entry.iter().map(|name| shell_option("entry", name)));
         words.extend(self.args.iter().map(|arg| shell_option("arg", arg)));
         for (key, value) in &self.env {
@@ -70,7 +68,7 @@ The daemon keeps the bundle for an hour; run `pin add` to keep it for longer.
 Examples:
   ipfs-kit job pack ./resize.py
   ipfs-kit job pack ./project --entry train.py --arg --fast --requirements requirements.txt"))]
-pub struct PackArgs {
+pub(super) struct PackArgs {
     /// The program's file or folder
     #[arg(value_name = "FILE|DIR")]
     program: PathBuf,
@@ -81,7 +79,7 @@ pub struct PackArgs {
     this_node: bool,
 }
 
-pub async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
     let source = Source::read(&args.program, &args.options)?;
     let node = reach::node(context, Need::Daemon).await?;
     let client = node
@@ -124,7 +122,11 @@ pub(super) struct Packer<'a> {
 impl Packer<'_> {
     /// Packs each local program of `job` that needs a bundle, and replaces its path by the bundle's
     /// CID. `options` apply to the first program.
-    pub async fn pack_job(&self, job: &mut Job, options: &ProgramArgs) -> Result<(), Failure> {
+    pub(super) async fn pack_job(
+        &self,
+        job: &mut Job,
+        options: &ProgramArgs,
+    ) -> Result<(), Failure> {
         let is_local = job.parallel == Some(0);
         let is_path =
             |program: &str| ContentPath::parse(program).is_err() && Path::new(program).exists();
@@ -197,8 +199,8 @@ impl Packer<'_> {
 
     async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, ClientError> {
         self.client
-            .get_json(
-                "/api/v1/jobs/pythons",
+            .call(
+                routes::JOBS_PYTHONS,
                 &[("this-node", if is_local { "true" } else { "false" })],
             )
             .await
@@ -230,7 +232,7 @@ impl Packer<'_> {
             manifest: source.manifest,
             environments,
         };
-        Ok(self.client.post_json("/api/v1/jobs/pack", &parts).await?)
+        Ok(self.client.post(routes::JOBS_PACK, &parts).await?)
     }
 
     /// Adds a part of a bundle. Its CID depends only on names and bytes.
@@ -239,6 +241,7 @@ impl Packer<'_> {
             walk: WalkOptions {
                 recursive: true,
                 hidden: true,
+                ignore_files: &[],
                 dereference: true,
                 ..WalkOptions::default()
             },

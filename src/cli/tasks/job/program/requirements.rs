@@ -6,11 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ipfs_kit_cluster::model::{bundle::Python, handlers::digest};
+
 use super::{failure, uv_settings};
-use crate::{
-    cli::Failure,
-    cluster::model::{bundle::Python, handlers::digest},
-};
+use crate::cli::Failure;
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
 /// The beginnings of the options by which `uv run` chooses other packages.
@@ -36,7 +35,7 @@ const RESOLVER_OPTIONS: [&str; 18] = [
 ];
 
 #[derive(Default)]
-pub struct Requirements {
+pub(super) struct Requirements {
     /// The file of `--requirements`, the script, or both.
     pub declarations: Vec<Declaration>,
     /// The folder from which uv searches for its settings.
@@ -46,7 +45,7 @@ pub struct Requirements {
 }
 
 /// A file that declares libraries.
-pub struct Declaration {
+pub(super) struct Declaration {
     pub format: Format,
     /// An absolute path.
     pub path: PathBuf,
@@ -58,7 +57,7 @@ pub struct Declaration {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Format {
+pub(super) enum Format {
     Script,
     /// A `pyproject.toml`.
     Project,
@@ -69,7 +68,11 @@ pub enum Format {
 impl Requirements {
     /// Reads the requirements of `script`, whose content is `text`, and of `file`. Returns `None`
     /// if there is neither metadata nor a file.
-    pub fn read(script: &Path, text: &str, file: Option<&Path>) -> Result<Option<Self>, Failure> {
+    pub(super) fn read(
+        script: &Path,
+        text: &str,
+        file: Option<&Path>,
+    ) -> Result<Option<Self>, Failure> {
         let metadata = metadata(text).map_err(|reason| failure(script, reason))?;
         if metadata.is_none() && file.is_none() {
             return Ok(None);
@@ -115,13 +118,13 @@ impl Requirements {
     }
 
     /// Whether `python` satisfies `requires-python`.
-    pub fn accept(&self, python: &Python) -> bool {
+    pub(super) fn accept(&self, python: &Python) -> bool {
         matches(&self.python_versions, python.version) == Some(true)
     }
 
     /// Whether `uv export` has to choose the packages. `uv pip` would ignore a lock file and a
     /// script's settings, and would apply a surrounding project's constraints to a script.
-    pub fn needs_export(&self) -> bool {
+    pub(super) fn needs_export(&self) -> bool {
         let [only] = &self.declarations[..] else {
             return false;
         };
@@ -130,7 +133,7 @@ impl Requirements {
     }
 
     /// The cache key of the resolution for `python`, or `None` if it depends on further files.
-    pub fn key(&self, python: &Python) -> Option<String> {
+    pub(super) fn key(&self, python: &Python) -> Option<String> {
         let mut parts = vec![uv_settings::fingerprint(&self.settings_folder)?];
         for declaration in &self.declarations {
             let settings = declaration.inline_settings.as_ref();
@@ -198,12 +201,12 @@ impl Declaration {
         self.lock.is_some() || self.inline_settings.is_some()
     }
 
-    pub fn folder(&self) -> &Path {
+    pub(super) fn folder(&self) -> &Path {
         self.path.parent().expect("the path is absolute")
     }
 
     /// The file for `uv pip` to read, which may be generated as `copy`.
-    pub fn file_for_pip(&self, copy: PathBuf) -> Result<PathBuf, Failure> {
+    pub(super) fn file_for_pip(&self, copy: PathBuf) -> Result<PathBuf, Failure> {
         // The paths in a script's metadata are relative to the original.
         if self.format != Format::Script || names_files(&self.path, &self.text) {
             return Ok(self.path.clone());
@@ -330,7 +333,7 @@ fn metadata(script: &str) -> Result<Option<String>, &'static str> {
 }
 
 /// The first line of a key's value, without quotes and comment.
-pub fn value<'a>(toml: &'a str, key: &str) -> Option<&'a str> {
+pub(super) fn value<'a>(toml: &'a str, key: &str) -> Option<&'a str> {
     let bare = |text: &'a str| text.trim().trim_matches(['"', '\'']);
     let (_, value) = toml
         .lines()
@@ -368,7 +371,7 @@ fn names_files(path: &Path, text: &str) -> bool {
 }
 
 /// Whether a version meets specifiers such as `>=3.9, !=3.10.*`; `None` if they are malformed.
-pub fn matches(specifiers: &str, version: [u32; 3]) -> Option<bool> {
+pub(super) fn matches(specifiers: &str, version: [u32; 3]) -> Option<bool> {
     let mut all = true;
     for specifier in specifiers
         .split(',')

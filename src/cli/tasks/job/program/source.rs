@@ -1,29 +1,26 @@
 //! A program on the submitter's disk: its entry point, and the files that are sent.
 
 use std::{
+    ffi::OsStr,
     fs::{self, File},
     io::Read,
-    os::unix::fs::symlink,
+    os::unix::{ffi::OsStrExt, fs::symlink},
     path::{Path, PathBuf},
 };
 
+use ipfs_kit_cluster::model::bundle::Manifest;
+use ipfs_kit_ipfs::content::{IGNORE_FILE, IgnoreRules, LeftOut, WalkEvent, WalkOptions, Walker};
+use ipfs_kit_jobs::name_some;
+
 use super::{ProgramArgs, failure, requirements::Requirements};
-use crate::{
-    cli::Failure,
-    cluster::model::bundle::Manifest,
-    content::IgnoreRules,
-    http::client::survey::{IGNORE_FILE, with_ignore_file},
-    jobs::name_some,
-};
+use crate::cli::Failure;
 
 const DEFAULT_ENTRIES: [&str; 3] = ["main.py", "__main__.py", "main"];
 /// How much of an entry point is searched for inline metadata.
 const MAX_SCRIPT_BYTES: u64 = 16 << 20;
 const MAX_FILES: usize = 100_000;
-/// The maximum number of skipped files listed in a note.
-const NAMED_FILES: usize = 10;
 
-pub struct Source {
+pub(super) struct Source {
     path: PathBuf,
     pub manifest: Manifest,
     pub requirements: Option<Requirements>,
@@ -33,7 +30,7 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn read(path: &Path, options: &ProgramArgs) -> Result<Self, Failure> {
+    pub(super) fn read(path: &Path, options: &ProgramArgs) -> Result<Self, Failure> {
         let is_folder = path
             .metadata()
             .map_err(|error| failure(path, error))?
@@ -94,7 +91,7 @@ impl Source {
     }
 
     /// Fills the empty folder `staged` with links to the files to send. Returns notes for the user.
-    pub fn stage(&self, staged: &Path) -> Result<Vec<String>, Failure> {
+    pub(super) fn stage(&self, staged: &Path) -> Result<Vec<String>, Failure> {
         let root = self
             .path
             .canonicalize()
@@ -106,37 +103,30 @@ impl Source {
                 .map_err(|error| failure(&entry, error));
         }
 
-        let Linked {
-            skipped,
-            ignored,
-            ignored_by_git,
+        let LeftOut {
+            hidden, ignored, ..
         } = link_files(&root, staged)?;
         if !entry.exists() {
-            return Err(failure(
-                &self.path,
-                "the entry point is hidden, ignored or in a virtual environment, so it is not sent",
-            ));
+            let reason = format!(
+                "the entry point is hidden, ignored or in a virtual environment, so it is not \
+                 sent; if only Git ignores it, add the line `!/{}` to {IGNORE_FILE}",
+                self.manifest.entry
+            );
+            return Err(failure(&self.path, reason));
         }
 
         let mut notes = Vec::new();
-        if !skipped.is_empty() {
-            let mut names = skipped[..skipped.len().min(NAMED_FILES)].join(", ");
-            if skipped.len() > NAMED_FILES {
-                names += &format!(" and {} more", skipped.len() - NAMED_FILES);
-            }
+        if !hidden.is_empty() {
             notes.push(format!(
-                "the program's dot files and virtual environments are not sent: {names}"
+                "the program's dot files and virtual environments are not sent: {}",
+                name_some(&hidden)
             ));
         }
-
         if !ignored.is_empty() {
-            notes.push(format!("{IGNORE_FILE} leaves out: {}", name_some(&ignored)));
-        }
-        if !ignored_by_git.is_empty() {
             notes.push(format!(
-                "these are sent although .gitignore names them: {}; to leave them out, copy it to \
-                 {IGNORE_FILE}",
-                name_some(&ignored_by_git)
+                "ignore rules leave out of the program: {}; to send a file that Git ignores, add \
+                 a line `!NAME` to {IGNORE_FILE}",
+                name_some(&ignored)
             ));
         }
 
@@ -166,81 +156,62 @@ fn default_entry(folder: &Path) -> Result<String, Failure> {
     }
 }
 
-/// The paths of a program's folder that the user should hear of, each list sorted.
-#[derive(Default)]
-struct Linked {
-    /// Dot files and virtual environments.
-    skipped: Vec<String>,
-    ignored: Vec<Vec<u8>>,
-    /// Paths that are sent, in a folder without an ignore file. A program may need what Git ignores.
-    ignored_by_git: Vec<Vec<u8>>,
-}
-
-/// Mirrors the folders of `root` in `staged`, with links to its files.
-fn link_files(root: &Path, staged: &Path) -> Result<Linked, Failure> {
-    let rules_of = |name| with_ignore_file(IgnoreRules::default(), &root.join(name), &[]);
-    let rules = rules_of(IGNORE_FILE)?;
-    let git_rules = if root.join(IGNORE_FILE).exists() {
-        IgnoreRules::default()
-    } else {
-        rules_of(".gitignore").unwrap_or_default()
+/// Mirrors the folders of `root` in `staged`, with links to its files. Returns the paths that it
+/// leaves out; virtual environments count as hidden.
+fn link_files(root: &Path, staged: &Path) -> Result<LeftOut, Failure> {
+    // Running the program locally creates bytecode, which must not change the CID.
+    let (rules, _) = IgnoreRules::parse(["__pycache__"]);
+    let options = WalkOptions {
+        recursive: true,
+        dereference: true,
+        ignore_files: &[".gitignore", IGNORE_FILE],
+        rules,
+        ..WalkOptions::default()
     };
-
-    let mut found = Linked::default();
-    let mut folders = vec![PathBuf::new()];
+    // The walk's names begin with that of the root.
+    const PREFIX: &[u8] = b"./";
+    let mut walker = Walker::new(root, b".", options);
+    let mut environments = Vec::new();
     let mut count = 0;
 
-    while let Some(folder) = folders.pop() {
-        let listed = root.join(&folder);
-        for entry in fs::read_dir(&listed).map_err(|error| failure(&listed, error))? {
-            let name = entry.map_err(|error| failure(&listed, error))?.file_name();
-            let relative = folder.join(&name);
-            let path = root.join(&relative);
+    while let Some(event) = walker.step().map_err(|error| failure(root, error))? {
+        let (WalkEvent::Dir(name, _) | WalkEvent::File(name, ..)) = &event else {
+            continue;
+        };
+        let Some(relative) = name.strip_prefix(PREFIX).map(OsStr::from_bytes) else {
+            continue;
+        };
 
-            // Running the program locally creates bytecode, which must not change the CID.
-            if name == "__pycache__" || path == staged {
+        let path = root.join(relative);
+        let link = staged.join(relative);
+        let linked = match event {
+            WalkEvent::File(..) => symlink(&path, link),
+            _ if path == staged => {
+                walker.skip_folder();
                 continue;
             }
-            if name.as_encoded_bytes().starts_with(b".") || path.join("pyvenv.cfg").exists() {
-                found
-                    .skipped
-                    .push(relative.to_string_lossy().escape_debug().to_string());
+            _ if path.join("pyvenv.cfg").exists() => {
+                environments.push(name.clone());
+                walker.skip_folder();
                 continue;
             }
+            _ => fs::create_dir(link),
+        };
+        linked.map_err(|error| failure(&path, error))?;
 
-            let below_root = relative.as_os_str().as_encoded_bytes();
-            if rules.leaves_out_path(below_root, path.is_dir()) {
-                found.ignored.push(below_root.to_vec());
-                continue;
-            }
-            if git_rules.leaves_out_path(below_root, path.is_dir()) {
-                found.ignored_by_git.push(below_root.to_vec());
-            }
-
-            count += 1;
-            if count > MAX_FILES {
-                return Err(failure(
-                    root,
-                    format!("the program has more than {MAX_FILES} files; pass data with `--with`"),
-                ));
-            }
-
-            let metadata = path.metadata().map_err(|error| failure(&path, error))?;
-            let link = staged.join(&relative);
-            let linked = if metadata.is_dir() {
-                folders.push(relative);
-                fs::create_dir(link)
-            } else if metadata.is_file() {
-                symlink(&path, link)
-            } else {
-                return Err(failure(&path, "neither a file nor a folder"));
-            };
-            linked.map_err(|error| failure(&path, error))?;
+        count += 1;
+        if count > MAX_FILES {
+            return Err(failure(
+                root,
+                format!("the program has more than {MAX_FILES} files; pass data with `--with`"),
+            ));
         }
     }
 
-    found.skipped.sort();
-    found.ignored.sort();
-    found.ignored_by_git.sort();
-    Ok(found)
+    let mut left_out = walker.take_left_out();
+    left_out.hidden.extend(environments);
+    for path in left_out.hidden.iter_mut().chain(&mut left_out.ignored) {
+        path.drain(..PREFIX.len());
+    }
+    Ok(left_out)
 }

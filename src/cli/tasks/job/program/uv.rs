@@ -12,15 +12,14 @@ use std::{
 
 use tokio::process::Command;
 
+use ipfs_kit_cluster::model::bundle::Python;
+
 use super::{
     failure,
     requirements::{Declaration, Format, Requirements, matches, value},
     uv_settings,
 };
-use crate::{
-    cli::{Failure, output::printable::printable},
-    cluster::model::bundle::Python,
-};
+use crate::cli::{Failure, output::printable::printable};
 
 /// Files in a package's `.dist-info` that say how, when or from where it was installed.
 const INSTALLER_FILES: [&str; 4] = [
@@ -30,7 +29,7 @@ const INSTALLER_FILES: [&str; 4] = [
     "uv_cache.json",
 ];
 
-pub enum Outcome {
+pub(super) enum Outcome {
     /// The folder with the packages.
     Installed(PathBuf),
     /// uv failed, with this explanation.
@@ -41,7 +40,7 @@ pub enum Outcome {
 type Step<T> = Result<T, String>;
 
 /// Installs the requirements into a new folder in `scratch`.
-pub async fn install(
+pub(super) async fn install(
     requirements: &Requirements,
     python: &Python,
     scratch: &Path,

@@ -27,7 +27,7 @@ const INDEX_VARIABLES: [&str; 4] = [
 ];
 
 /// The table `tool.uv` of a script's metadata or of a `pyproject.toml`.
-pub fn tool_table(document: &Table) -> Option<Value> {
+pub(super) fn tool_table(document: &Table) -> Option<Value> {
     document.get("tool")?.get("uv").cloned()
 }
 
@@ -50,12 +50,12 @@ fn files_above(folder: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 /// The nearest file with settings in `folder` or above.
-pub fn nearest(folder: &Path) -> Option<PathBuf> {
+pub(super) fn nearest(folder: &Path) -> Option<PathBuf> {
     files_above(folder).find(|file| read(file).is_some())
 }
 
 /// Whether a project in `folder` or above restricts or replaces its dependencies.
-pub fn has_constraints(folder: &Path) -> bool {
+pub(super) fn has_constraints(folder: &Path) -> bool {
     let keys = [
         "constraint-dependencies",
         "exclude-dependencies",
@@ -67,7 +67,7 @@ pub fn has_constraints(folder: &Path) -> bool {
 }
 
 /// The lock file of the project in `folder`, or of its workspace.
-pub fn project_lock(folder: &Path) -> Option<PathBuf> {
+pub(super) fn project_lock(folder: &Path) -> Option<PathBuf> {
     let is_workspace = |root: &Path| {
         read(&root.join("pyproject.toml")).is_some_and(|tool| tool.get("workspace").is_some())
     };
@@ -80,7 +80,7 @@ pub fn project_lock(folder: &Path) -> Option<PathBuf> {
 
 /// A text that changes with any variable or file of settings that uv may read for `folder`. Returns
 /// `None` if the same settings may give other packages next time.
-pub fn fingerprint(folder: &Path) -> Option<String> {
+pub(super) fn fingerprint(folder: &Path) -> Option<String> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
     let has_local_index = INDEX_VARIABLES
         .into_iter()
@@ -120,7 +120,7 @@ pub fn fingerprint(folder: &Path) -> Option<String> {
 }
 
 /// Whether the setting `key`, or one inside it, names local files or asks for upgrades.
-pub fn is_volatile(key: &str, value: &Value) -> bool {
+pub(super) fn is_volatile(key: &str, value: &Value) -> bool {
     match (key, value) {
         ("path" | "workspace" | "upgrade" | "upgrade-package", _) => true,
         (_, Value::Table(table)) => table.iter().any(|(key, value)| is_volatile(key, value)),
@@ -137,7 +137,7 @@ fn is_remote(index: &str) -> bool {
 }
 
 /// The remote indexes in `settings`, as `URL` or `NAME=URL`.
-pub fn indexes(settings: &Value) -> Vec<String> {
+pub(super) fn indexes(settings: &Value) -> Vec<String> {
     let list = |key| {
         settings
             .get(key)

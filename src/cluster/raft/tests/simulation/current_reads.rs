@@ -3,7 +3,7 @@
 use super::{Invariant, Observation};
 
 #[derive(Default)]
-pub struct CurrentReads;
+pub(super) struct CurrentReads;
 
 impl Invariant for CurrentReads {
     fn observe(&mut self, observation: &Observation) {

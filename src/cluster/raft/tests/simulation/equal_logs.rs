@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use super::{Invariant, Observation};
-use crate::cluster::state::Event;
+use crate::state::Event;
 
 #[derive(Default)]
-pub struct EqualLogs {
+pub(super) struct EqualLogs {
     /// The key that the entry at an index has set, and the master that applied it first.
     applied: HashMap<u64, (String, u8)>,
 }

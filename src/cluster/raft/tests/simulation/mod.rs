@@ -18,11 +18,10 @@ use tokio::{
     time::timeout,
 };
 
+use ipfs_kit_base::random;
+
 use super::{masters::Masters, *};
-use crate::{
-    base::random,
-    cluster::{raft::State, state::Event},
-};
+use crate::{raft::State, state::Event};
 
 const MASTERS: [u8; 5] = [1, 2, 3, 4, 5];
 const CLIENTS: u8 = 3;

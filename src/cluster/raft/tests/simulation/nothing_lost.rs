@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{Invariant, Observation, State};
 
 #[derive(Default)]
-pub struct NothingLost {
+pub(super) struct NothingLost {
     /// The latest acknowledged write of each key.
     written: HashMap<String, (u64, String)>,
     count: usize,

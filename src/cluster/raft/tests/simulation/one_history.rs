@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use super::{Invariant, Observation};
 
 #[derive(Default)]
-pub struct OneHistory {
+pub(super) struct OneHistory {
     /// The acknowledged values by their revisions.
     written: HashMap<u64, String>,
 }

@@ -12,7 +12,7 @@ use std::{
 
 use serde::Deserialize;
 
-use crate::base::OrderBy;
+use ipfs_kit_base::OrderBy;
 
 /// The size at which the shared file is rotated.
 const FILE_BYTES: u64 = 16 << 20;

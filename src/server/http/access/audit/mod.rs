@@ -24,16 +24,15 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use ipfs_kit_base::{Tasks, time};
+use ipfs_kit_web::{Connection, Remote};
+
 pub(crate) use subject::FormArgs;
 
 use super::Caller;
-use crate::{
-    base::{self, Tasks, time},
-    http::{
-        params::Params,
-        route::{BODY_LIMIT_BYTES, RequestBody, Route},
-    },
-    web::{Connection, Remote},
+use crate::http::{
+    params::Params,
+    route::{BODY_LIMIT_BYTES, RequestBody, Route},
 };
 
 const FILE: &str = "audit.log";
@@ -51,7 +50,7 @@ pub(super) struct AuditLog {
 }
 
 impl AuditLog {
-    pub fn new(repo: &Path, tasks: Tasks) -> Arc<AuditLog> {
+    pub(super) fn new(repo: &Path, tasks: Tasks) -> Arc<AuditLog> {
         Arc::new(AuditLog {
             path: repo.join(FILE),
             tasks,
@@ -61,7 +60,7 @@ impl AuditLog {
     }
 
     /// Starts the line of a request, and copies its JSON body as the handler reads it.
-    pub fn begin(
+    pub(super) fn begin(
         self: &Arc<Self>,
         route: &'static Route,
         caller: &Caller,
@@ -94,7 +93,7 @@ impl AuditLog {
     }
 
     /// Waits for the disk if many lines are unwritten.
-    pub async fn catch_up(self: &Arc<Self>) {
+    pub(super) async fn catch_up(self: &Arc<Self>) {
         let is_behind = self.pending.lock().len() > MAX_PENDING_BYTES;
         if is_behind {
             self.flush().await;
@@ -102,9 +101,9 @@ impl AuditLog {
     }
 
     /// Writes the pending lines.
-    pub async fn flush(self: &Arc<Self>) {
+    pub(super) async fn flush(self: &Arc<Self>) {
         let log = self.clone();
-        let _ = base::spawn_blocking(move || log.write_pending()).await;
+        let _ = ipfs_kit_base::spawn_blocking(move || log.write_pending()).await;
     }
 
     fn push(self: &Arc<Self>, line: &[u8]) {
@@ -192,7 +191,7 @@ struct Line<'a> {
 
 impl Entry {
     /// Logs the request with the status of its response.
-    pub fn end(mut self, status: StatusCode) {
+    pub(super) fn end(mut self, status: StatusCode) {
         self.status = Some(status);
     }
 
@@ -215,7 +214,7 @@ impl Drop for Entry {
             ),
             token: self.caller.name(),
             from: match self.remote {
-                Some(Remote::Tcp(address)) => address.ip().to_canonical().to_string(),
+                Some(Remote::Tcp { address, .. }) => address.ip().to_canonical().to_string(),
                 Some(Remote::Unix { .. }) => "socket".into(),
                 None => "process".into(),
             },

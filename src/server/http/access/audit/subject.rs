@@ -34,7 +34,7 @@ const WITH: &str = "with";
 pub(crate) struct FormArgs(Arc<OnceLock<Vec<Value>>>);
 
 impl FormArgs {
-    pub fn record(&self, params: &Params) {
+    pub(crate) fn record(&self, params: &Params) {
         self.0.get_or_init(|| args(params));
     }
 }

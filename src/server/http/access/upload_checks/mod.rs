@@ -22,17 +22,16 @@ use futures::{
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use super::refusal::Refusal;
-use crate::{
-    base::{Cid, Hash, Kind, heavy},
-    config::AccessOptions,
-    content::{ContentError, PinType},
-    http::{HttpError, Route, route::Input},
-    node::{
-        Node,
-        upload::media_type::{self, SNIFF_BYTES},
-    },
+use ipfs_kit_base::{Cid, Hash, Kind, heavy};
+use ipfs_kit_config::AccessOptions;
+use ipfs_kit_ipfs::content::{ContentError, PinType};
+use ipfs_kit_node::{
+    Node,
+    upload::media_type::{self, SNIFF_BYTES},
 };
+
+use super::refusal::Refusal;
+use crate::http::{HttpError, Route, route::Input};
 use scanner::Scanner;
 
 /// How many roots of checked uploads are remembered, so that they can be pinned or pushed.
@@ -50,7 +49,7 @@ pub(super) struct Checker {
 
 impl Checker {
     /// `None` if both checks are off.
-    pub fn new(node: &Node, options: &AccessOptions) -> Option<Arc<Checker>> {
+    pub(super) fn new(node: &Node, options: &AccessOptions) -> Option<Arc<Checker>> {
         options.checks_uploads().then(|| {
             Arc::new(Checker {
                 allowed_types: options.allowed_types.clone(),
@@ -60,13 +59,17 @@ impl Checker {
         })
     }
 
-    pub fn scanner_fault(&self) -> ScannerFault {
+    pub(crate) fn scanner_fault(&self) -> ScannerFault {
         ScannerFault(self.scanner.as_ref().and_then(Scanner::fault))
     }
 
     /// Refuses a request that could keep unchecked content. The handler of any other gets the
     /// checks.
-    pub fn admit(self: &Arc<Self>, route: &Route, request: &mut Request) -> Result<(), Refusal> {
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        route: &Route,
+        request: &mut Request,
+    ) -> Result<(), Refusal> {
         routes::admit(route)?;
 
         // Two files can have one SHA-1 hash, so the CID of a checked file could name another.
@@ -128,7 +131,7 @@ impl Checker {
 
 /// The checks that apply to a request: none if they are off, or if the caller has `admin`.
 #[derive(Clone, Default)]
-pub(crate) struct UploadChecks(Option<Arc<Checker>>);
+pub struct UploadChecks(Option<Arc<Checker>>);
 
 impl UploadChecks {
     /// The bytes of a file, once the file has passed.

@@ -12,8 +12,8 @@ const CHECKED: &[&str] = &[
     "/api/v0/files/cp",
     "/api/v0/pin/add",
     "/api/v0/cluster/pin/add",
-    "/api/v1/cluster/pins",
-    "/api/v1/registry/push",
+    "/api/v2/cluster/pins",
+    "/api/v2/registry/push",
 ];
 
 /// They remove, rearrange or describe content, and keep none that is not kept already.
@@ -32,19 +32,19 @@ const KEEP_NOTHING_NEW: &[&str] = &[
     "/api/v0/pin/rm",
     "/api/v0/pubsub/pub",
     "/api/v0/routing/reprovide",
-    "/api/v1/cluster/pins/recover",
-    "/api/v1/cluster/pins/rm",
-    "/api/v1/jobs/cancel",
-    "/api/v1/jobs/rm",
-    "/api/v1/meta",
-    "/api/v1/meta/import",
-    "/api/v1/meta/rm",
-    "/api/v1/meta/sync",
+    "/api/v2/cluster/pins/recover",
+    "/api/v2/cluster/pins/rm",
+    "/api/v2/jobs/cancel",
+    "/api/v2/jobs/rm",
+    "/api/v2/meta",
+    "/api/v2/meta/import",
+    "/api/v2/meta/rm",
+    "/api/v2/meta/sync",
     // A plugin calls the API with its own token, which is checked like any other.
-    "/api/v1/plugins/call",
-    "/api/v1/registry/rm",
-    "/api/v1/registry/tag",
-    "/api/v1/tasks/cancel",
+    "/api/v2/plugins/call",
+    "/api/v2/registry/rm",
+    "/api/v2/registry/tag",
+    "/api/v2/tasks/cancel",
 ];
 
 /// The routes of the Pinning Service API that list and remove requests.
@@ -55,7 +55,7 @@ const OF_PIN_REQUESTS: &[(Method, &str)] = &[
 ];
 
 /// The first request of an incremental upload.
-const UPLOAD_TERMS: &str = "/api/v1/uploads/terms";
+const UPLOAD_TERMS: &str = "/api/v2/uploads/terms";
 
 pub(super) fn admit(route: &Route) -> Result<(), Refusal> {
     let is_listed = match route.method {

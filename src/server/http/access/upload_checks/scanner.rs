@@ -20,13 +20,12 @@ use rustix::{
 use tokio::{io::AsyncWriteExt, net::unix::pipe, process::Command, sync::Semaphore};
 use tokio_util::io::ReaderStream;
 
+use ipfs_kit_base::{HasKind, units::format_size};
+use ipfs_kit_ipfs::content::ContentError;
+use ipfs_kit_store::Repo;
+
 use super::refused;
-use crate::{
-    base::{HasKind, units::format_size},
-    content::ContentError,
-    http::HttpError,
-    store::Repo,
-};
+use crate::http::HttpError;
 
 /// The time limit of one run. `clamscan` loads its signatures each time, which can take a minute.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
@@ -34,6 +33,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(300);
 const CONCURRENT_SCANS: usize = 4;
 /// The most bytes of the scanner's output that an error repeats.
 const MAX_REPORT_BYTES: usize = 300;
+/// How much of the scanner's output is searched for an error.
+const MAX_OUTPUT_BYTES: usize = 8 * 1024;
 /// The size of the pieces in which a file is read back.
 const PIECE_BYTES: usize = 256 * 1024;
 /// The scanner parses files of strangers, so it gets no variable that may hold a secret.
@@ -51,6 +52,8 @@ pub(super) struct Scanner {
 enum Verdict {
     Admitted,
     Refused(ExitStatus),
+    /// It has exited with 0, but has reported an error in this line.
+    Failed(String),
     /// It has exited with 0, but has not seen the whole file.
     Unread,
     TimedOut,
@@ -69,7 +72,7 @@ impl Drop for ProcessGroup {
 
 impl Scanner {
     /// `None` if `command` is empty.
-    pub fn new(command: &[String], repo: &Repo) -> Option<Scanner> {
+    pub(super) fn new(command: &[String], repo: &Repo) -> Option<Scanner> {
         let (program, args) = command.split_first()?;
         Some(Scanner {
             program: program.clone(),
@@ -81,7 +84,7 @@ impl Scanner {
     }
 
     /// Says so if the program cannot be run, which refuses every upload.
-    pub fn fault(&self) -> Option<String> {
+    pub(super) fn fault(&self) -> Option<String> {
         let folders = if self.program.contains('/') {
             self.repo.dir().into()
         } else {
@@ -95,7 +98,7 @@ impl Scanner {
     }
 
     /// Reads a whole file, and returns its bytes if the scanner admits them.
-    pub async fn scan(
+    pub(super) async fn scan(
         &self,
         name: &[u8],
         pieces: BoxStream<'_, io::Result<Bytes>>,
@@ -117,6 +120,7 @@ impl Scanner {
                     None => format!("the scanner did not admit it ({status})"),
                 }
             }
+            Ok(Verdict::Failed(line)) => format!("the scanner reported {line:?}"),
             Ok(Verdict::Unread) => "the scanner has not read all of it; `api.scanner` must name a \
                  program that reads standard input to its end, such as `clamdscan -`"
                 .to_owned(),
@@ -195,7 +199,10 @@ impl Scanner {
         Ok(match ended.ok().transpose()? {
             None => Verdict::TimedOut,
             Some(status) if !status.success() => Verdict::Refused(status),
-            Some(_) if is_fed && rustix::io::ioctl_fionread(&reader)? == 0 => Verdict::Admitted,
+            Some(_) if is_fed && rustix::io::ioctl_fionread(&reader)? == 0 => {
+                let error = error_line(output)?.or(error_line(errors)?);
+                error.map_or(Verdict::Admitted, Verdict::Failed)
+            }
             Some(_) => Verdict::Unread,
         })
     }
@@ -218,12 +225,23 @@ fn first_line(output: &File) -> Option<String> {
     text.trim().lines().next().map(str::to_owned)
 }
 
+/// The line by which ClamAV reports a failed scan. `clamdscan -` exits with 0 after it.
+fn error_line(output: &File) -> io::Result<Option<String>> {
+    let mut start = [0; MAX_OUTPUT_BYTES];
+    let length = output.read_at(&mut start, 0)?;
+    let text = String::from_utf8_lossy(&start[..length]);
+
+    let line = text.lines().find(|line| line.trim_end().ends_with("ERROR"));
+    Ok(line.map(|line| line[..line.floor_char_boundary(MAX_REPORT_BYTES)].to_owned()))
+}
+
 #[cfg(test)]
 mod tests {
     use futures::{future::join_all, stream};
 
+    use ipfs_kit_node::Node;
+
     use super::*;
-    use crate::node::Node;
 
     /// Scans `files` files at once with a shell script, and returns the errors.
     async fn errors_of(script: &str, time_limit: Duration, files: usize) -> Vec<String> {
@@ -250,6 +268,15 @@ mod tests {
         assert_eq!(
             errors_of("sleep 600", Duration::from_millis(50), 1).await,
             ["\"a.txt\" is refused: the scanner did not finish within 50ms"]
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_scanner_that_reports_an_error_and_exits_with_0_refuses_the_file() {
+        let script = "cat >/dev/null; echo \"stream: Can't write to file ERROR\"; echo 'Files: 0'";
+        assert_eq!(
+            errors_of(script, TIME_LIMIT, 1).await,
+            ["\"a.txt\" is refused: the scanner reported \"stream: Can't write to file ERROR\""]
         );
     }
 

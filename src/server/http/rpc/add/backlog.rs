@@ -9,11 +9,10 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 
-use crate::{
-    base::{HasKind, spawn_blocking},
-    http::HttpError,
-    store::Repo,
-};
+use ipfs_kit_base::{HasKind, spawn_blocking};
+use ipfs_kit_store::Repo;
+
+use crate::http::HttpError;
 
 /// The size of the memory buffer. More is spilled to an anonymous temporary file.
 const MEMORY_BYTES: usize = 256 * 1024;

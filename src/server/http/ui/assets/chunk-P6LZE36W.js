@@ -1,1 +1,0 @@
-import{b as t}from"./chunk-AXOYWOLS.js";import{c as m}from"./chunk-DAAYV546.js";import{i}from"./chunk-56LLOYJN.js";import{b as o,m as r}from"./chunk-ZGJG2R65.js";function d({peer:e}){let{can:f,role:s}=i(),{nameOf:n}=m();return s?f("read")?r("a",{href:t("members",{id:e}),children:n(e)}):r(o,{children:n(e)}):r(o,{children:"this node"})}export{d as a};

@@ -1,1 +1,0 @@
-import{a,b}from"./chunk-ESDP5RXL.js";import"./chunk-DAAYV546.js";import"./chunk-NCV7KSW7.js";import"./chunk-56LLOYJN.js";import"./chunk-7ZY3ESG6.js";import"./chunk-6RAKDBOJ.js";import"./chunk-ZGJG2R65.js";import"./chunk-OOJM4CTU.js";export{b as Network,a as useDoctor};
