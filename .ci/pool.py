@@ -18,6 +18,7 @@ class Result:
     name: str
     has_passed: bool
     seconds: float
+    cpu_seconds: float
     output: str
 
 
@@ -27,10 +28,11 @@ def run(program: str, name: str) -> Result:
 
     # A pipe would stay open for as long as any process that the test has left behind.
     with tempfile.TemporaryFile("w+", errors="replace") as log:
-        status = subprocess.call(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
+            _, status, usage = os.wait4(process.pid, 0)
         log.seek(0)
         output = log.read()
-    return Result(name, status == 0 and " 1 passed;" in output, time.monotonic() - began, output)
+    return Result(name, status == 0 and " 1 passed;" in output, time.monotonic() - began, usage.ru_utime + usage.ru_stime, output)
 
 
 def main() -> int:
@@ -41,7 +43,8 @@ def main() -> int:
         for future in as_completed([pool.submit(run, *test) for test in tests]):
             result = future.result()
             notices = [line for line in result.output.splitlines() if line.startswith("LOUD  ")]
-            print(f"{'ok  ' if result.has_passed else 'FAIL'}  {result.seconds:5.1f} s  {result.name}", *notices, sep="\n", flush=True)
+            times = f"{result.seconds:5.1f} s, CPU {result.cpu_seconds:5.1f} s"
+            print(f"{'ok  ' if result.has_passed else 'FAIL'}  {times}  {result.name}", *notices, sep="\n", flush=True)
             if not result.has_passed:
                 failures.append(result)
 

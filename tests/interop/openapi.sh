@@ -15,7 +15,7 @@ TASK=$(on node "ipfs-kit task submit word-count $CID --wait --format json" | jq 
 PEER=$(on node "ipfs-kit id --format json" | jq -r .id)
 
 generate() {
-  on node "CID=$CID TASK=$TASK PEER=$PEER PYTHONDONTWRITEBYTECODE=1 SCHEMATHESIS_HOOKS=$HERE/hooks.py timeout 900 $VENV/bin/st \
+  on node "CID=$CID TASK=$TASK PEER=$PEER SCHEMATHESIS_HOOKS=$HERE/hooks.py timeout 900 $VENV/bin/st \
     --config-file $HERE/schemathesis.toml run http://127.0.0.1:5001/openapi.json -H 'Authorization: Bearer $TOKEN' \
     --seed ${SEED:-1} --max-examples ${EXAMPLES:-10} --exclude-by '/x-endless == true' ${*@Q}"
 }

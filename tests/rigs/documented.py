@@ -25,12 +25,17 @@ def children(item: Any) -> list[str]:
     return named.get("fields", []) + inner.get("variants", []) + inner.get("impls", [])
 
 
+def is_shown(item: Any) -> bool:
+    """Variants, implementations and the items of traits have the visibility `default`."""
+    return item["visibility"] in ("public", "default") and "#[doc(hidden)]" not in str(item["attrs"])
+
+
 def shown_items(workspace: Workspace) -> Iterator[Any]:
     seen = set()
     pending = [workspace.root]
     while pending:
         item = workspace.index.get(pending.pop())
-        if not item or item["id"] in seen or "#[doc(hidden)]" in str(item["attrs"]):
+        if not item or item["id"] in seen or not is_shown(item):
             continue
 
         seen.add(item["id"])

@@ -21,7 +21,7 @@ def fitting(items: list[Any], other_bytes: int = 8_192) -> list[Any]:
 
 
 def store_blocks(site: Site) -> None:
-    site.kept["long"] = fitting(site.new_blocks(CIDS))
+    site.kept["long"] = fitting(site.new_blocks(site.size.listed(CIDS)))
 
 
 def count_long(site: Site) -> int:

@@ -31,11 +31,16 @@ class Size:
     tasks: int
     jobs: int
     tokens: int
+    # The share of its largest size that a list in a single call has.
+    list_share: float
 
     @classmethod
     def at(cls, scale: float) -> Self:
         large = [100_000, 1_000, 10_000, 500_000, 1_000_000, 1_000, MAX_TOKENS]
-        return cls(*(max(4, round(count * scale)) for count in large))
+        return cls(*(max(4, round(count * scale)) for count in large), min(1, 10 * scale))
+
+    def listed(self, largest: int) -> int:
+        return max(4, round(largest * self.list_share))
 
 
 @dataclass(frozen=True)
@@ -142,7 +147,7 @@ class Site:
         """Evaluates an expression with `kit`, a client of the master."""
         program = f"import json, ipfs_kit_sdk\nkit = ipfs_kit_sdk.IPFSClient(timeout={PATIENCE})\n"
         program += f"print(json.dumps({expression}, default=str))"
-        return json.loads(self.run_client([str(self.clients.python), "-B", "-"], program, PYTHONPATH=str(self.clients.python_sdk)))
+        return json.loads(self.run_client([str(self.clients.python), "-"], program, PYTHONPATH=str(self.clients.python_sdk)))
 
     def javascript(self, expression: str) -> Any:
         """As `python`."""

@@ -105,7 +105,7 @@ case("mcp cancel_job", lambda s: s.tool("cancel_job", id=s.kept["job"]), with_jo
 
 
 def start_waiting_tasks(site: Site) -> None:
-    reply = site.call(f"POST {TASKS}/batch", {"tasks": [{"kind": "hang"}] * 1_000, "direct": True})
+    reply = site.call(f"POST {TASKS}/batch", {"tasks": [{"kind": "hang"}] * site.size.listed(1_000), "direct": True})
     site.kept["waiting"] = [task["id"] for task in reply["tasks"]]
 
 
@@ -127,7 +127,7 @@ def leave_unread(site: Site, what: str, order: dict[str, object]) -> None:
 
 @measured(f"POST {TASKS}/stream: unread, of new tasks")
 def unread_new(site: Site) -> None:
-    leave_unread(site, "new tasks", {"tasks": [NOOP] * 1_000, "wait": True, "direct": True, "timeout_ms": 600_000})
+    leave_unread(site, "new tasks", {"tasks": [NOOP] * site.size.listed(1_000), "wait": True, "direct": True, "timeout_ms": 600_000})
     wait_until("all tasks have ended", lambda: not site.call(f"GET {TASKS}")["tasks"])
 
 
@@ -142,7 +142,7 @@ def unread_waiting(site: Site) -> None:
     leave_unread(site, "waiting tasks", {"follow": [site.tasks[0], *site.kept["waiting"][1:]]})
 
 
-@measured(f"POST {TASKS}/cancel: a thousand")
+@measured(f"POST {TASKS}/cancel: all that wait")
 def cancel_waiting(site: Site) -> None:
     for task in reversed(site.kept["waiting"]):
         site.call(f"POST {TASKS}/cancel", {"id": task})
