@@ -36,6 +36,8 @@ const QUIET: &[(&str, LevelFilter)] = &[
     ("libp2p_gossipsub", LevelFilter::ERROR),
     ("multistream_select", LevelFilter::WARN),
     ("openraft", LevelFilter::ERROR),
+    // It logs an error for each call that meets a stopped Raft. The caller gets that error too.
+    ("openraft::raft::raft_inner", LevelFilter::OFF),
     ("quinn", LevelFilter::ERROR),
     ("sled", LevelFilter::WARN),
     ("tungstenite", LevelFilter::WARN),
@@ -132,6 +134,13 @@ mod tests {
                 );
             });
         }
+    }
+
+    #[test]
+    fn a_call_that_meets_a_stopping_raft_is_no_error_in_the_log() {
+        let levels = Levels::all(LevelFilter::INFO);
+        assert_eq!(levels.get("openraft::raft::raft_inner"), LevelFilter::OFF);
+        assert_eq!(levels.get("openraft::core::raft_core"), LevelFilter::ERROR);
     }
 
     #[test]
