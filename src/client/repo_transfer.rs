@@ -1,7 +1,5 @@
 //! Client calls to export a node's repo to a local directory, and to import another repo.
 
-use std::{fs::File, io::Write};
-
 use bytes::BytesMut;
 
 use ipfs_kit_ipfs::content::repo_transfer::{ExportPiece, ExportWriter, Exported};
@@ -12,22 +10,20 @@ use super::{Client, ClientError, Lines};
 use crate::routes;
 
 impl Client {
-    /// Writes the state file of an export, and verifies it.
+    /// Writes the state of an export, and verifies it.
     #[doc(hidden)]
-    pub async fn export_state(&self, writer: &ExportWriter) -> Result<StateSummary, ClientError> {
+    pub async fn export_state(
+        &self,
+        writer: &mut ExportWriter,
+    ) -> Result<StateSummary, ClientError> {
         let mut reply = self.send(routes::REPO_EXPORT_STATE.request()).await?;
-
-        let path = writer.state_path();
-        let failed = |error| ClientError::file(&path, &error);
-        let mut file = File::create_new(&path).map_err(failed)?;
         while let Some(piece) = reply.next().await? {
-            file.write_all(&piece).map_err(failed)?;
+            writer.state(&piece)?;
         }
-        file.sync_all().map_err(failed)?;
 
-        let summary = StateSummary::read(&path).await;
+        let summary = StateSummary::read(writer.end_state()?).await;
         summary.map_err(|error| ClientError::Broken {
-            reason: format!("{}: {error}", path.display()),
+            reason: format!("the state of the export: {error}"),
         })
     }
 
@@ -51,7 +47,7 @@ impl Client {
                 match frame {
                     ExportPiece::Car(piece) => {
                         bytes += piece.len() as u64;
-                        // Blocking, but short: pieces are small.
+                        // It blocks while the disk is behind.
                         writer.car(&piece)?;
                         progress(bytes);
                     }

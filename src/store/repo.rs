@@ -564,7 +564,7 @@ pub fn own_key_if_any(dir: &Path) -> Result<Option<Keypair>, StoreError> {
 }
 
 /// Writes the identity key; durable on return.
-pub fn write_own_key(dir: &Path, key: &Keypair) -> Result<(), StoreError> {
+fn write_own_key(dir: &Path, key: &Keypair) -> Result<(), StoreError> {
     let bytes = key
         .to_protobuf_encoding()
         .map_err(|e| layout(dir, e.to_string()))?;

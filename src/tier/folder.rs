@@ -7,11 +7,13 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, path::Path};
 
-use ipfs_kit_base::Kind;
+use ipfs_kit_backup::{Bucket, DestinationError};
+use ipfs_kit_base::{HasKind, Kind};
 use ipfs_kit_store::StoreError;
 
 use super::{
@@ -116,31 +118,9 @@ impl BucketFolder {
         })
     }
 
-    /// Whether a deletion has left an old version, which still takes space.
-    pub fn keeps_deleted(&self) -> bool {
-        self.clients.versioned.load(Ordering::Relaxed)
-    }
-
     fn path(&self, name: &str) -> Path {
         let parts = name.split('/').filter(|part| !part.is_empty());
         self.prefix.parts().chain(parts.map(Into::into)).collect()
-    }
-
-    /// The names and sizes of the objects in a folder. Its subfolders are listed as empty objects.
-    pub async fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
-        let folder = self.path(folder);
-        let listing = self.clients.store.list_with_delimiter(Some(&folder)).await;
-        let listing = listing.map_err(|error| self.explain(&error))?;
-
-        let objects = listing
-            .objects
-            .iter()
-            .map(|meta| (&meta.location, meta.size));
-        let folders = listing.common_prefixes.iter().map(|path| (path, 0));
-        Ok(objects
-            .chain(folders)
-            .filter_map(|(path, bytes)| Some((path.filename()?.to_owned(), bytes)))
-            .collect())
     }
 
     /// All objects at any depth, of which there may be `limit`. The empty objects by which some
@@ -222,47 +202,14 @@ impl BucketFolder {
         found.bytes().await.map_err(explain)
     }
 
-    /// Reads an object, or the part of `range` that it has; `None` if there is no such object.
-    pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
-        let reading = async {
-            let options = GetOptions::new().with_range(range);
-            let found = self
-                .clients
-                .store
-                .get_opts(&self.path(name), options)
-                .await?;
-            found.bytes().await
-        };
-
-        match reading.await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if is_absent(&error) => Ok(None),
-            Err(error) if failure::status(&error) == Some(416) => Ok(Some(Bytes::new())),
-            Err(error) => Err(self.explain(&error)),
-        }
-    }
-
-    pub async fn put(&self, name: &str, data: Bytes) -> Result<()> {
-        let pieces = data.chunks(PIECE_BYTES).map(|piece| data.slice_ref(piece));
-        let written = self
-            .clients
-            .store
-            .put(&self.path(name), pieces.collect())
-            .await;
-        written.map(drop).map_err(|error| self.explain(&error))
-    }
-
-    /// Deletes an object, if it exists.
-    pub async fn delete(&self, name: &str) -> Result<()> {
-        match self.clients.store.delete(&self.path(name)).await {
-            Err(error) if !is_absent(&error) => Err(self.explain(&error)),
-            _ => Ok(()),
-        }
-    }
-
     fn explain(&self, error: &Error) -> StoreError {
         let (kind, reason) = self.reason_of(error);
         StoreError::tier(kind, format!("{} {reason}", self.url))
+    }
+
+    fn refusal(&self, error: &Error) -> DestinationError {
+        let error = self.explain(error);
+        DestinationError::new(error.kind(), error.to_string())
     }
 
     /// The rest of a sentence that starts with the URL.
@@ -281,6 +228,68 @@ impl BucketFolder {
             WORDING.into_iter().fold(reason, in_own_words)
         };
         (kind, reason)
+    }
+}
+
+type Answer<T> = std::result::Result<T, DestinationError>;
+
+#[async_trait]
+impl Bucket for BucketFolder {
+    /// Subfolders are listed as empty objects.
+    async fn list(&self, folder: &str) -> Answer<BTreeMap<String, u64>> {
+        let folder = self.path(folder);
+        let listing = self.clients.store.list_with_delimiter(Some(&folder)).await;
+        let listing = listing.map_err(|error| self.refusal(&error))?;
+
+        let objects = listing
+            .objects
+            .iter()
+            .map(|meta| (&meta.location, meta.size));
+        let folders = listing.common_prefixes.iter().map(|path| (path, 0));
+        Ok(objects
+            .chain(folders)
+            .filter_map(|(path, bytes)| Some((path.filename()?.to_owned(), bytes)))
+            .collect())
+    }
+
+    async fn get(&self, name: &str, range: Option<Range<u64>>) -> Answer<Option<Bytes>> {
+        let reading = async {
+            let options = GetOptions::new().with_range(range);
+            let found = self
+                .clients
+                .store
+                .get_opts(&self.path(name), options)
+                .await?;
+            found.bytes().await
+        };
+
+        match reading.await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) if failure::status(&error) == Some(416) => Ok(Some(Bytes::new())),
+            Err(error) => Err(self.refusal(&error)),
+        }
+    }
+
+    async fn put(&self, name: &str, data: Bytes) -> Answer<()> {
+        let pieces = data.chunks(PIECE_BYTES).map(|piece| data.slice_ref(piece));
+        let written = self
+            .clients
+            .store
+            .put(&self.path(name), pieces.collect())
+            .await;
+        written.map(drop).map_err(|error| self.refusal(&error))
+    }
+
+    async fn delete(&self, name: &str) -> Answer<()> {
+        match self.clients.store.delete(&self.path(name)).await {
+            Err(error) if !is_absent(&error) => Err(self.refusal(&error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn keeps_deleted(&self) -> bool {
+        self.clients.versioned.load(Ordering::Relaxed)
     }
 }
 

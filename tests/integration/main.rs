@@ -21,6 +21,7 @@ mod defaults;
 mod demo;
 mod events;
 mod examples;
+mod exports;
 mod files;
 mod flood;
 mod formats;

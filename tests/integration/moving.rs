@@ -116,32 +116,16 @@ fn a_repo_export_round_trips() {
         (done["blocks"].as_u64().unwrap(), &done["pins"]),
         (all.blocks.len() as u64, &json!(2))
     );
-    let mut names: Vec<_> = fs::read_dir(&one)
-        .unwrap()
-        .map(|f| f.unwrap().file_name().into_string().unwrap())
-        .collect();
-    names.sort();
-    assert_eq!(
-        names,
-        ["blocks.car", "pins.jsonl", "repo.json", "state.bin"]
-    );
-
-    let manifest: Value =
-        serde_json::from_slice(&fs::read(one.join("repo.json")).unwrap()).unwrap();
-    assert_eq!(
-        (&manifest["format"], &manifest["version"]),
-        (&json!("ipfs-kit-repo"), &json!(1))
-    );
-    assert_eq!(manifest["files_root"].as_str().unwrap(), all.files);
+    assert_eq!(done["files_root"].as_str().unwrap(), all.files);
     assert!(fails(&from, &["repo", "export", one.to_str().unwrap()]).contains("already exists"));
 
-    // The exported CAR is a regular archive.
+    // Each pack is a regular archive.
     let to = dir.path().join("to");
     ok_on(&to, &["init"]);
-    ok_on(
-        &to,
-        &["dag", "import", one.join("blocks.car").to_str().unwrap()],
-    );
+    for pack in fs::read_dir(one.join("packs")).unwrap() {
+        let pack = pack.unwrap().path();
+        ok_on(&to, &["dag", "import", pack.to_str().unwrap()]);
+    }
     let imported = json(&to, &["repo", "import", one.to_str().unwrap()]);
     assert_eq!(
         (&imported["blocks"], &imported["pins_brought"]),
@@ -153,7 +137,6 @@ fn a_repo_export_round_trips() {
     let daemon = Daemon::start(&from, &Start::default());
     let local = |args: &[&str]| ok_on(&from, args);
     local(&["repo", "export", "--with-keys", two.to_str().unwrap()]);
-    assert!(two.join("identity.key").exists());
     let remote = daemon.fails(&[
         "repo",
         "export",

@@ -210,7 +210,7 @@ move_identity() {
 }
 archive_back() {
   kit by-folder repo export "$SCRATCH/whole" && IPFS_PATH=$SCRATCH/second "$IPFS_BIN" init --profile=test --empty-repo >/dev/null \
-    && IPFS_PATH=$SCRATCH/second "$IPFS_BIN" dag import --pin-roots=false "$SCRATCH/whole/blocks.car" \
+    && IPFS_PATH=$SCRATCH/second "$IPFS_BIN" dag import --pin-roots=false "$SCRATCH"/whole/packs/* \
     && IPFS_PATH=$SCRATCH/second "$IPFS_BIN" pin add "$(cat "$SCRATCH/wide.cid")"
 }
 check "a repo is made in Kubo" prepare_move

@@ -7739,6 +7739,8 @@ export interface components {
               | {
                   kubo_api: string
                 }
+            /** The file with the age key of an encrypted export, on the machine of the node. */
+            key_file?: string | null
             /**
              * The caller imports the keys itself, so that they are not reported as skipped.
              * @default false

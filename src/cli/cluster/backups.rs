@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_backup::{Destination, SecretKey, Storage};
 use ipfs_kit_base::{time, units::plural};
-use ipfs_kit_client::backup::{
-    self, Backup, Destination, HoldLine, Observer, Pruned, SecretKey, Storage, Verified,
-};
+use ipfs_kit_client::backup::{self, Backup, Backups, HoldLine, Observer, Pruned, Verified};
+use ipfs_kit_ipfs::content::repo_transfer::PackedExport;
 use ipfs_kit_tier::{BucketAddress, BucketFolder};
 
 use crate::cli::{
@@ -82,7 +82,7 @@ pub(crate) struct DestinationArgs {
 
 impl DestinationArgs {
     async fn open(&self, context: &Context) -> Result<Destination, Failure> {
-        Ok(self.access.destination(&self.name, context)?.open().await?)
+        Ok(backup::open(self.access.destination(&self.name, context)?).await?)
     }
 }
 
@@ -102,13 +102,14 @@ pub(crate) enum BackupsCommand {
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
     },
-    /// Read all backups, and name what is missing or damaged
+    /// Read all backups, or an export, and name what is missing or damaged
     #[command(after_help = json_help::<Verified>("\
 The next backup saves the lost blocks again, as far as the cluster has them. The exit code is 1 if
-damage was found, or a backup is incomplete.
+damage was found, or a backup is incomplete. DEST may also be a folder of `repo export`.
 
 Examples:
-  ipfs-kit cluster backups verify /backup/cluster"))]
+  ipfs-kit cluster backups verify /backup/cluster
+  ipfs-kit cluster backups verify monday"))]
     Verify {
         #[command(flatten)]
         destination: DestinationArgs,
@@ -209,7 +210,7 @@ pub(super) async fn run(command: BackupsCommand, context: &Context) -> Result<()
         BackupsCommand::Verify {
             destination,
             progress,
-        } => verify(&destination.open(context).await?, progress, context).await,
+        } => verify(&destination, progress, context).await,
         BackupsCommand::Prune {
             destination,
             keep,
@@ -219,7 +220,7 @@ pub(super) async fn run(command: BackupsCommand, context: &Context) -> Result<()
 }
 
 async fn list(destination: &Destination, context: &Context) -> Result<(), Failure> {
-    let backups = destination.backups().await?;
+    let backups = Backups::of(destination).await?;
     let listed = |Backup { id, manifest }| ListedBackup {
         id,
         cluster: manifest.cluster,
@@ -263,7 +264,7 @@ async fn show(
     wanted: Option<&str>,
     context: &Context,
 ) -> Result<(), Failure> {
-    let backup = destination.backup(wanted).await?;
+    let backup = Backup::find(destination, wanted).await?;
     let contents = backup.contents(destination).await?;
     let output = ShowOutput {
         holds: contents.lines(&backup.manifest.incomplete),
@@ -277,11 +278,19 @@ async fn show(
 }
 
 async fn verify(
-    destination: &Destination,
+    args: &DestinationArgs,
     progress: ProgressArg,
     context: &Context,
 ) -> Result<(), Failure> {
-    let verified = backup::verify(destination, &Screen::new(context, progress, "read")).await?;
+    let destination = args.access.destination(&args.name, context)?;
+    let export = PackedExport::open(destination.clone()).await?;
+
+    let screen = Screen::new(context, progress, "read");
+    let verified = match &export {
+        Some(export) => backup::verify_export(export, &screen).await?,
+        None => backup::verify(&backup::open(destination).await?, &screen).await?,
+    };
+    drop(screen);
     let is_intact = verified.damaged.is_empty() && verified.incomplete.is_empty();
 
     context.show(&verified, || {
@@ -299,6 +308,9 @@ async fn verify(
         (true, _) => Ok(()),
         (false, true) => Err(Failure::new(
             "the destination has damaged objects, but every backup can be restored; check its disk",
+        )),
+        (false, false) if export.is_some() => Err(Failure::new(
+            "the export is incomplete, and an import takes the rest; export the repo again",
         )),
         (false, false) => Err(Failure::new(
             "backups are incomplete; the next backup saves again what the cluster still has",

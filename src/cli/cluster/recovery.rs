@@ -12,10 +12,11 @@ use serde::Serialize;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
+use ipfs_kit_backup::Destination;
 use ipfs_kit_base::{Role, units::plural};
 use ipfs_kit_client::{
     Client,
-    backup::{self, Destination, Restored, Saved},
+    backup::{self, Backup, Restored, Saved},
     routes,
 };
 use ipfs_kit_cluster::{ClusterError, Recovery, Timing};
@@ -226,7 +227,7 @@ async fn backup_content(args: BackupArgs, context: &Context) -> Result<(), Failu
             "only a master makes backups; run the command on one",
         ));
     }
-    let destination = destination.open_or_create().await?;
+    let destination = backup::open_or_create(destination).await?;
 
     let screen = Screen::new(context, args.progress, "saved");
     let saved = save_until_signal(&client, &destination, &screen).await?;
@@ -298,7 +299,7 @@ async fn restore_content(args: RestoreArgs, context: &Context) -> Result<(), Fai
         ));
     }
     let destination = args.access.destination(name_of(&args.file)?, context)?;
-    let destination = destination.open().await?;
+    let destination = backup::open(destination).await?;
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client().clone().with_timeout(context.timeout_or(None));
 
@@ -354,8 +355,8 @@ async fn restore_state(args: RestoreArgs, context: &Context) -> Result<(), Failu
     let mut source = None;
     if has_content {
         let destination = args.access.destination(name_of(&args.file)?, context)?;
-        let destination = destination.open().await?;
-        let backup = destination.backup(args.backup.as_deref()).await?;
+        let destination = backup::open(destination).await?;
+        let backup = Backup::find(&destination, args.backup.as_deref()).await?;
         state = Some(backup.state_file(&destination).await?);
         source = Some((backup, destination));
     }

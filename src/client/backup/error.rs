@@ -1,9 +1,9 @@
 //! Sans-IO: errors of backups with content.
 
+use ipfs_kit_backup::DestinationError;
 use ipfs_kit_base::{HasKind, Kind};
 use ipfs_kit_cluster::ClusterError;
 use ipfs_kit_datasets::RegistryError;
-use ipfs_kit_store::StoreError;
 
 use crate::ClientError;
 
@@ -14,7 +14,7 @@ pub enum BackupError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(transparent)]
-    Bucket(#[from] StoreError),
+    Destination(#[from] DestinationError),
     #[error(transparent)]
     State(#[from] ClusterError),
     #[error(transparent)]
@@ -35,7 +35,7 @@ impl HasKind for BackupError {
         match self {
             BackupError::Failed { kind, .. } => *kind,
             BackupError::Client(error) => error.kind(),
-            BackupError::Bucket(error) => error.kind(),
+            BackupError::Destination(error) => error.kind(),
             BackupError::State(error) => error.kind(),
             BackupError::Registry(error) => error.kind(),
         }

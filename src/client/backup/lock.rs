@@ -12,9 +12,10 @@ use std::{
 use bytes::Bytes;
 use tokio::{sync::Mutex, time::sleep};
 
+use ipfs_kit_backup::Destination;
 use ipfs_kit_base::{Kind, random, time};
 
-use super::{BackupError, Destination, Observer, Result};
+use super::{BackupError, Observer, Result};
 
 const LOCKS: &str = "locks";
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -114,12 +115,12 @@ impl<'a> Lock<'a> {
         if storage.get(&self.name(number), None).await?.is_none() {
             *newest = None;
             storage.delete(&self.name(number + 1)).await?;
-            return Err(lost());
+            return Err(lost().into());
         }
 
         // Two objects stay, as a listing may miss one that is created and one that is deleted.
         *newest = Some(number + 1);
-        storage.delete(&self.name(number - 1)).await
+        Ok(storage.delete(&self.name(number - 1)).await?)
     }
 
     /// Awaits `work` while the lock is renewed, and then releases it.

@@ -6,12 +6,13 @@ use std::collections::{BTreeSet, HashSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use ipfs_kit_backup::{Destination, blocking, index::Index};
 use ipfs_kit_base::{Cid, HasKind, Kind, cbor, random};
 use ipfs_kit_member::backup::SavedState;
 use ipfs_kit_metadata::Metadata;
 use ipfs_kit_store::Repo;
 
-use super::{BackupError, Contents, Destination, Result, blocking, index::Index};
+use super::{BackupError, Contents, Result};
 
 pub(super) const BACKUPS: &str = "backups";
 const MANIFEST: &str = "manifest";
@@ -78,16 +79,16 @@ pub(super) fn records_name(id: &str, piece: u32) -> String {
     format!("{BACKUPS}/{id}.records-{piece}")
 }
 
-impl Destination {
-    pub(super) async fn new_id(&self) -> Result<String> {
-        let objects = self.storage.list(BACKUPS).await?;
-        let ids = objects.keys().filter_map(|object| id_in(object));
-        let number = ids.map(number_of).max().unwrap_or(0).saturating_add(1);
-        Ok(format!("{number}-{:08x}", random::u64() as u32))
-    }
+pub(super) async fn new_id(destination: &Destination) -> Result<String> {
+    let objects = destination.storage.list(BACKUPS).await?;
+    let ids = objects.keys().filter_map(|object| id_in(object));
+    let number = ids.map(number_of).max().unwrap_or(0).saturating_add(1);
+    Ok(format!("{number}-{:08x}", random::u64() as u32))
+}
 
-    pub async fn backups(&self) -> Result<Backups> {
-        let objects = self.storage.list(BACKUPS).await?;
+impl Backups {
+    pub async fn of(destination: &Destination) -> Result<Backups> {
+        let objects = destination.storage.list(BACKUPS).await?;
         let manifests = objects.keys().filter(|object| is_manifest(object));
         let ids = manifests.filter_map(|object| id_in(object));
         let ids = BTreeSet::from_iter(ids.map(|id| (number_of(id), id.to_owned())));
@@ -97,7 +98,7 @@ impl Destination {
             unreadable: Vec::new(),
         };
         for (_, id) in ids {
-            match self.get_either(&manifest_name(&id)).await? {
+            match destination.get_either(&manifest_name(&id)).await? {
                 Some(manifest) => backups.readable.push(Backup { id, manifest }),
                 None => backups.unreadable.push(id),
             }
@@ -105,15 +106,36 @@ impl Destination {
         Ok(backups)
     }
 
+    /// Says which backup has the metadata records that the cluster of `manifest` has lost, if any.
+    pub(super) fn lost_records(&self, manifest: &Manifest) -> Option<String> {
+        let fullest = self
+            .readable
+            .iter()
+            .filter(|other| other.manifest.cluster == manifest.cluster)
+            .filter(|other| other.manifest.record_entries > manifest.record_entries)
+            .max_by_key(|other| other.manifest.record_entries);
+
+        fullest.map(|Backup { id, .. }| {
+            format!(
+                "metadata records that only backup {id} has; run `ipfs-kit cluster restore \
+                 --with-content` with `--backup {id}`"
+            )
+        })
+    }
+}
+
+impl Backup {
     /// The backup with this id or number, or else the newest.
-    pub async fn backup(&self, wanted: Option<&str>) -> Result<Backup> {
+    pub async fn find(destination: &Destination, wanted: Option<&str>) -> Result<Backup> {
         let Backups {
             mut readable,
             unreadable,
-        } = self.backups().await?;
+        } = Backups::of(destination).await?;
         let refuse = |kind, problem: &str| {
             let remedy = "`ipfs-kit cluster backups ls` lists them, and `--backup` chooses one";
-            Err(self.refusal(kind, &format!("{problem}; {remedy}")))
+            Err(destination
+                .refusal(kind, &format!("{problem}; {remedy}"))
+                .into())
         };
 
         if let Some(wanted) = wanted {
@@ -145,28 +167,7 @@ impl Destination {
         }
         Ok(newest)
     }
-}
 
-impl Backups {
-    /// Says which backup has the metadata records that the cluster of `manifest` has lost, if any.
-    pub(super) fn lost_records(&self, manifest: &Manifest) -> Option<String> {
-        let fullest = self
-            .readable
-            .iter()
-            .filter(|other| other.manifest.cluster == manifest.cluster)
-            .filter(|other| other.manifest.record_entries > manifest.record_entries)
-            .max_by_key(|other| other.manifest.record_entries);
-
-        fullest.map(|Backup { id, .. }| {
-            format!(
-                "metadata records that only backup {id} has; run `ipfs-kit cluster restore \
-                 --with-content` with `--backup {id}`"
-            )
-        })
-    }
-}
-
-impl Backup {
     /// Whether the destination lacks blocks of a root that this backup had completely.
     pub(super) fn has_lost_content(&self, index: &mut Index) -> bool {
         let never_complete: HashSet<_> = self.manifest.incomplete.iter().collect();

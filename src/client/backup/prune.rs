@@ -12,16 +12,17 @@ use std::{
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_backup::{
+    Copies, Destination, UNFINISHED,
+    index::{FaultKind, Index},
+    pack::{self, INDEXES, Key, PACKS, PackBuilder, Place, index_name, pack_name},
+};
 use ipfs_kit_base::Kind;
 
 use super::{
-    Backup, Destination, Observer, Result,
-    destination::Copies,
-    index::{FaultKind, Index},
+    Backup, Observer, Result,
     lock::Lock,
     manifest::{self, BACKUPS, Backups},
-    pack::{self, INDEXES, Key, PACKS, PackBuilder, Place, index_name, pack_name},
-    storage::UNFINISHED,
 };
 
 /// A pack is written anew when less than this percentage of it is needed.
@@ -70,7 +71,7 @@ impl Run<'_> {
         let Backups {
             readable,
             unreadable,
-        } = self.destination.backups().await?;
+        } = Backups::of(self.destination).await?;
         let (mut index, faults) = Index::load(self.destination, false).await?;
 
         let (kept, old) = self.choose(readable, keep, &mut index).await?;
@@ -156,7 +157,8 @@ impl Run<'_> {
     /// Refuses while it is unknown which blocks a backup that stays needs: those below a lost block
     /// seem unneeded, and are needed again once that is saved anew.
     fn check(&self, kept: &[Backup], unreadable: &[String], index: &mut Index) -> Result<()> {
-        let refuse = |problem: String| Err(self.destination.refusal(Kind::Corrupt, &problem));
+        let refuse =
+            |problem: String| Err(self.destination.refusal(Kind::Corrupt, &problem).into());
         let Some(oldest) = kept.first() else {
             return refuse("has no finished backup, so nothing was deleted".into());
         };
@@ -262,7 +264,7 @@ impl Run<'_> {
                     );
                     self.destination.refusal(Kind::Corrupt, &problem)
                 })?;
-                new.add(&block, index.links_of(key));
+                new.add_with_links(&block, index.links_of(key));
             }
 
             emptied.push(position);

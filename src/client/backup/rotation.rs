@@ -6,11 +6,13 @@ use std::{collections::BTreeMap, ops::Bound};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Destination, Result,
+use ipfs_kit_backup::{
+    Destination,
     index::{CONCURRENT_PACKS, Depth, Fault, Load},
     pack::{self, PACKS},
 };
+
+use super::Result;
 
 /// The document with the [`Rotation`]. If it is lost, a new round begins.
 const ROTATION: &str = "rotation";
@@ -100,7 +102,8 @@ pub(super) async fn read_due_packs(
 /// Records a reading of all packs that began at `began_ms`.
 pub(super) async fn note_all_read(destination: &Destination, began_ms: u64) -> Result<()> {
     let rotation = Rotation::between_rounds(began_ms, Some(began_ms));
-    destination.put(ROTATION, &rotation).await.map(drop)
+    destination.put(ROTATION, &rotation).await?;
+    Ok(())
 }
 
 #[cfg(test)]

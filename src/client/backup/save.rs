@@ -13,6 +13,11 @@ use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream, stream::F
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_backup::{
+    Destination, blocking, copies_of,
+    index::{FaultKind, Index},
+    pack::{self, Key, PackBuilder},
+};
 use ipfs_kit_base::{
     Block, Cid, Kind, alongside, cbor,
     dag::car::{CarReader, Item},
@@ -25,12 +30,10 @@ use ipfs_kit_node::backup::{BackupCall, SavedRecords, WantedBlocks};
 use ipfs_kit_server::http::rest::cluster::AlertsReply;
 
 use super::{
-    Backup, BackupError, Contents, Destination, Observer, Result, blocking,
-    destination::copies_of,
-    index::{FaultKind, Index},
+    Backup, BackupError, Backups, Contents, Observer, Result,
     lock::Lock,
-    manifest::{BACKUPS, Manifest, manifest_name, records_name, state_name},
-    pack::{self, Key, PackBuilder},
+    manifest::{BACKUPS, Manifest, manifest_name, new_id, records_name, state_name},
+    mark::check_mark,
     rotation,
 };
 use crate::{Client, ClientError, routes};
@@ -163,8 +166,8 @@ impl Run<'_> {
                 ));
             }
         }
-        self.destination.check_mark(true).await?;
-        let older = self.destination.backups().await?;
+        check_mark(self.destination, true).await?;
+        let older = Backups::of(self.destination).await?;
         self.replace_lost_copies(&older.readable).await?;
 
         let began = time::since_boot();
@@ -176,7 +179,7 @@ impl Run<'_> {
         self.hold(&lacking).await?;
 
         let mut saved = Saved {
-            backup: self.destination.new_id().await?,
+            backup: new_id(self.destination).await?,
             all_read_since_ms,
             has_found_damage,
             ..Saved::default()
@@ -374,6 +377,7 @@ impl Run<'_> {
         let writing = packs
             .map(|pack: PackBuilder| pack.write(self.destination))
             .buffer_unordered(CONCURRENT_WRITES)
+            .err_into::<BackupError>()
             .try_collect::<Vec<_>>();
 
         let mut walk = Walk::new(index);
@@ -420,7 +424,7 @@ impl Run<'_> {
                 blocks += 1;
                 bytes += block.data().len() as u64;
                 if !walk.index.has(&Key::of(block.cid())) {
-                    pack.add(
+                    pack.add_with_links(
                         &block,
                         links.iter().map(|(link, _)| Key::of(link)).collect(),
                     );

@@ -6,13 +6,16 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use tempfile::TempDir;
 
+use ipfs_kit_backup::{
+    CLUSTER_MARK, Destination, SecretKey, Storage, copies_of,
+    index::Index,
+    pack::{Key, PackBuilder, index_name, pack_name},
+};
 use ipfs_kit_base::{Block, Cid, Codec, Hash, dag::car};
 
 use super::{
-    index::Index,
     lock::Lock,
-    manifest::{Manifest, manifest_name},
-    pack::{Key, PackBuilder, index_name, links_of, pack_name},
+    manifest::{Manifest, manifest_name, new_id},
     *,
 };
 
@@ -49,7 +52,7 @@ impl Shelf {
     async fn new(key: Option<SecretKey>) -> Shelf {
         let folder = tempfile::tempdir().unwrap();
         let destination = Shelf::at(folder.path().into(), key);
-        let destination = destination.open_or_create().await.unwrap();
+        let destination = open_or_create(destination).await.unwrap();
         Shelf {
             folder,
             destination,
@@ -67,8 +70,7 @@ impl Shelf {
     async fn pack(&self, blocks: &[&Block]) -> String {
         let mut pack = PackBuilder::default();
         for block in blocks {
-            let links = links_of(block).into_iter();
-            pack.add(block, links.map(|(link, _)| Key::of(&link)).collect());
+            pack.add(block);
         }
         pack.write(&self.destination).await.unwrap().0
     }
@@ -92,7 +94,7 @@ impl Shelf {
             bytes: 0,
         };
 
-        let id = self.destination.new_id().await.unwrap();
+        let id = new_id(&self.destination).await.unwrap();
         let name = manifest_name(&id);
         self.destination.put_twice(&name, &manifest).await.unwrap();
         id
@@ -192,9 +194,7 @@ async fn every_other_object_is_reported_and_made_again() {
     let manifest = manifest_name(&shelf.backup("one", &root, true).await);
 
     let documents = [manifest, "ipfs-kit-backups".into()];
-    let copies = documents
-        .iter()
-        .flat_map(|name| destination::copies_of(name));
+    let copies = documents.iter().flat_map(|name| copies_of(name));
     for name in copies.chain([index_name(&pack)]) {
         for is_deleted in [true, false] {
             match is_deleted {
@@ -217,11 +217,11 @@ async fn backups_stand_for_a_mark_that_is_lost() {
     let root = leaf(1, 100);
     shelf.pack(&[&root]).await;
     shelf.backup("one", &root, true).await;
-    for copy in destination::copies_of(destination::MARK) {
+    for copy in copies_of(CLUSTER_MARK) {
         fs::remove_file(shelf.path(&copy)).unwrap();
     }
 
-    let open = |key| Shelf::at(shelf.folder.path().into(), key).open_or_create();
+    let open = |key| open_or_create(Shelf::at(shelf.folder.path().into(), key));
     let refusal = open(classic_key()).await.err().unwrap().to_string();
     assert!(refusal.contains("another key"), "{refusal}");
 
@@ -257,10 +257,13 @@ async fn a_prune_keeps_the_last_backups_and_the_last_complete_one_of_each_cluste
     assert!(shelf.path("packs/notes.txt").exists());
     assert_eq!(shelf.prune(1).await.unwrap().freed_bytes, 0);
 
-    let unchosen = shelf.destination.backup(None).await.err().unwrap();
+    let unchosen = Backup::find(&shelf.destination, None).await.err().unwrap();
     assert!(unchosen.to_string().contains("several clusters"));
     assert_eq!(
-        shelf.destination.backup(Some("1")).await.unwrap().id,
+        Backup::find(&shelf.destination, Some("1"))
+            .await
+            .unwrap()
+            .id,
         ids[0]
     );
 }
@@ -278,7 +281,7 @@ async fn a_wrong_key_and_a_folder_with_other_files_are_refused() {
         (&plain.folder, classic_key(), "is not encrypted"),
         (&home, None, "has other files"),
     ] {
-        let opening = Shelf::at(folder.path().into(), key).open_or_create();
+        let opening = open_or_create(Shelf::at(folder.path().into(), key));
         let refusal = opening.await.err().unwrap().to_string();
         assert!(refusal.contains(words), "{refusal}");
     }

@@ -6,16 +6,16 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use ipfs_kit_base::{Kind, time};
-
-use super::{
-    Backup, Destination, Observer, Result,
-    destination::{Copies, MARK, copies_of},
+use ipfs_kit_backup::{
+    CLUSTER_MARK, Copies, Destination, copies_of,
     index::{Depth, Fault, FaultKind, Index, Load},
-    lock::Lock,
     pack::{PackIndex, index_name},
-    rotation,
 };
+use ipfs_kit_base::{Kind, time};
+use ipfs_kit_ipfs::content::repo_transfer::PackedExport;
+
+use super::{Backup, Backups, Observer, Result, lock::Lock, mark::check_mark, rotation};
+use crate::ClientError;
 
 #[derive(Default, Serialize, JsonSchema)]
 pub struct Verified {
@@ -40,29 +40,62 @@ pub async fn verify(destination: &Destination, observer: &dyn Observer) -> Resul
     }
 }
 
+/// As [`verify`], for the export of one node, which it does not change.
+pub async fn verify_export(export: &PackedExport, observer: &dyn Observer) -> Result<Verified> {
+    let read = ReadPacks::new(observer);
+    let checked = export.check(&|pack| read.count(pack)).await;
+    let losses = checked.map_err(ClientError::from)?;
+    Ok(Verified {
+        backups: 1,
+        bytes: read.bytes(),
+        damaged: losses.damaged,
+        incomplete: losses.incomplete,
+    })
+}
+
+/// Counts the blocks and the bytes of the packs that were read, and shows them.
+struct ReadPacks<'a> {
+    observer: &'a dyn Observer,
+    totals: Mutex<(u64, u64)>,
+}
+
+impl<'a> ReadPacks<'a> {
+    fn new(observer: &'a dyn Observer) -> Self {
+        let totals = Mutex::default();
+        ReadPacks { observer, totals }
+    }
+
+    fn count(&self, pack: &PackIndex) {
+        let (blocks, bytes) = &mut *self.totals.lock();
+        *blocks += pack.entries.len() as u64;
+        *bytes += pack.bytes;
+        self.observer.progress(*blocks, *bytes);
+    }
+
+    fn bytes(&self) -> u64 {
+        self.totals.lock().1
+    }
+}
+
 async fn check(
     destination: &Destination,
     may_write: bool,
     observer: &dyn Observer,
 ) -> Result<Verified> {
     // Before the packs, so that those of a backup that ends meanwhile are not missed.
-    let backups = destination.backups().await?;
+    let backups = Backups::of(destination).await?;
     if backups.readable.is_empty() && backups.unreadable.is_empty() {
-        return Err(destination.refusal(Kind::NotFound, "has no finished backup"));
+        return Err(destination
+            .refusal(Kind::NotFound, "has no finished backup")
+            .into());
     }
 
-    let read = Mutex::new((0, 0));
-    let count = |pack: &PackIndex| {
-        let (blocks, bytes) = &mut *read.lock();
-        *blocks += pack.entries.len() as u64;
-        *bytes += pack.bytes;
-        observer.progress(*blocks, *bytes);
-    };
+    let read = ReadPacks::new(observer);
     let load = Load {
         destination,
         depth: Depth::Data,
         may_write,
-        on_pack: &count,
+        on_pack: &|pack| read.count(pack),
     };
     let began_ms = time::unix_ms();
     let (mut index, faults) = load.run().await?;
@@ -73,7 +106,7 @@ async fn check(
 
     let mut verified = Verified {
         backups: backups.readable.len() + backups.unreadable.len(),
-        bytes: read.lock().1,
+        bytes: read.bytes(),
         damaged: describe(&faults, &index, &backups.readable),
         incomplete: Vec::new(),
     };
@@ -82,10 +115,10 @@ async fn check(
         verified.incomplete.push(loss);
     }
 
-    let lost_marks = match destination.check_mark(may_write).await? {
+    let lost_marks = match check_mark(destination, may_write).await? {
         Copies::Intact => Vec::new(),
         Copies::Lacks(copy) => vec![copy],
-        Copies::Lost => copies_of(MARK).into(),
+        Copies::Lost => copies_of(CLUSTER_MARK).into(),
     };
     for copy in lost_marks {
         verified

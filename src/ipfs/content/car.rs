@@ -33,8 +33,8 @@ const MAX_COPIED_BYTES: usize = 32 * 1024;
 /// Blocks read ahead of the one being sent.
 const READ_AHEAD_BLOCKS: usize = 32;
 /// Sections are hashed and stored in batches of at most this many bytes or blocks.
-const BATCH_BYTES: u64 = 1024 * 1024;
-const BATCH_BLOCKS: usize = 1024;
+pub(super) const BATCH_BYTES: u64 = 1024 * 1024;
+pub(super) const BATCH_BLOCKS: usize = 1024;
 /// Bytes between two background syncs, which shorten the sync at the end.
 const SYNC_BYTES: u64 = 32 * 1024 * 1024;
 /// Batches being hashed or stored while the next one is read.

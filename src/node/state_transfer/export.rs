@@ -13,7 +13,7 @@ use crate::{Node, pinning};
 const REGISTRY_PIECE_BYTES: usize = 1 << 20;
 
 impl Node {
-    /// Streams the bytes of the state file.
+    /// Streams the bytes of the state.
     pub fn export_state(&self) -> BoxStream<'static, Result<Bytes, ContentError>> {
         let node = self.clone();
         channel_stream(2, move |sender| Exporter { node, sender }.run())

@@ -1,15 +1,13 @@
-//! The file of an export's state: a frame for each item, with the item's CRC-32.
-
-use std::{fs::File, path::Path};
+//! The bytes of an export's state: a frame for each item, with the item's CRC-32.
 
 use bytes::Bytes;
-use tokio::io::BufReader;
-use tokio_util::compat::{Compat, TokioAsyncReadCompatExt};
+use futures::{TryStreamExt, stream::IntoAsyncRead};
 
 use ipfs_kit_base::{
     cbor,
     frame::{self, FrameError},
 };
+use ipfs_kit_ipfs::content::repo_transfer::StateBytes;
 
 use super::{Item, Omission, PartError, StateCounts};
 
@@ -21,18 +19,18 @@ pub(super) fn encode(item: &Item) -> Result<Vec<u8>, FrameError> {
     frame::encode(&(crc32fast::hash(&body), body))
 }
 
-pub(super) struct StateReader(Compat<BufReader<tokio::fs::File>>);
+pub(super) struct StateReader(IntoAsyncRead<StateBytes>);
 
 impl StateReader {
-    pub(super) fn new(file: File) -> Self {
-        StateReader(BufReader::new(tokio::fs::File::from_std(file)).compat())
+    pub(super) fn new(bytes: StateBytes) -> Self {
+        StateReader(bytes.into_async_read())
     }
 
-    /// The next item; `None` at [`Item::End`], without which the file is incomplete.
+    /// The next item; `None` at [`Item::End`], without which the state is incomplete.
     pub(super) async fn next(&mut self) -> Result<Option<Item>, PartError> {
         let (checksum, body): (u32, Bytes) = frame::read(&mut self.0, MAX_FRAME_BYTES)
             .await?
-            .ok_or("the file is truncated")?;
+            .ok_or("it is truncated")?;
         if crc32fast::hash(&body) != checksum {
             return Err("an item does not match its checksum".into());
         }
@@ -44,7 +42,7 @@ impl StateReader {
     }
 }
 
-/// A summary of the contents and omissions of a state file.
+/// A summary of the contents and omissions of a state.
 #[derive(Default)]
 pub struct StateSummary {
     pub counts: StateCounts,
@@ -54,9 +52,9 @@ pub struct StateSummary {
 }
 
 impl StateSummary {
-    /// Reads and checks a whole file.
-    pub async fn read(path: &Path) -> Result<StateSummary, PartError> {
-        let mut reader = StateReader::new(File::open(path)?);
+    /// Reads and checks a whole state.
+    pub async fn read(bytes: StateBytes) -> Result<StateSummary, PartError> {
+        let mut reader = StateReader::new(bytes);
         let mut summary = StateSummary::default();
         while let Some(item) = reader.next().await? {
             match item {

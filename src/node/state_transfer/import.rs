@@ -1,7 +1,7 @@
 //! Imports a whole export: its blocks and pins, then its state.
 //!
 //! The export's list of pins has a *stand-in* for each hold, so that the content is kept also when
-//! the state is damaged or an older build imports it. Here a stand-in becomes a pin only if no
+//! the state is damaged. Here a stand-in becomes a pin only if no
 //! owner has taken its root; otherwise removing a version or a request would free nothing.
 
 use std::{collections::HashSet, sync::Arc};
@@ -13,9 +13,7 @@ use ipfs_kit_base::Cid;
 use ipfs_kit_cluster::ClusterError;
 use ipfs_kit_ipfs::content::{
     CONCURRENT_PINS, CidSet, ContentError, Sender, channel_stream,
-    repo_transfer::{
-        ExportFolder, FilesImport, ImportEvent, ImportProgress, KuboFolder, STATE_FILE, Skipped,
-    },
+    repo_transfer::{ExportFolder, FilesImport, ImportEvent, ImportProgress, KuboFolder, Skipped},
     stream_closed,
 };
 use ipfs_kit_store::{
@@ -140,12 +138,8 @@ impl Importer {
         }
 
         if let Err(error) = Box::pin(self.import_state(&export)).await {
-            self.skip(
-                "state",
-                STATE_FILE.into(),
-                format!("failed to read the whole file: {error}"),
-            )
-            .await?;
+            self.skip("state", "the rest".into(), error.to_string())
+                .await?;
         }
         let pinned = Box::pin(self.pin_unowned(stand_ins)).await?;
 
@@ -171,20 +165,20 @@ impl Importer {
     }
 
     async fn import_state(&mut self, export: &ExportFolder) -> Result<(), PartError> {
-        let Some(file) = export.state()? else {
+        let Some(state) = export.state() else {
             let warning = "this export has no metadata, datasets, models, pin requests or names: \
-             an older build made it";
+             a Rust program or a release before 0.2.0 made it";
             self.state.warnings.push(warning.into());
             return Ok(());
         };
 
-        let mut reader = StateReader::new(file);
+        let mut reader = StateReader::new(state);
         while let Some(item) = reader.next().await? {
             let counts = self.state.counts.with(&item);
             match self.import_item(item).await {
                 Ok(()) => self.state.counts = counts,
                 Err(error) => {
-                    self.skip("state", STATE_FILE.into(), error.to_string())
+                    self.skip("state", "an item".into(), error.to_string())
                         .await?
                 }
             }
@@ -312,11 +306,11 @@ impl Importer {
 /// Reads the holds, which are the first items.
 async fn read_stand_ins(export: &ExportFolder) -> Result<StandIns, PartError> {
     let mut stand_ins = StandIns::new();
-    let Some(file) = export.state()? else {
+    let Some(state) = export.state() else {
         return Ok(stand_ins);
     };
 
-    let mut reader = StateReader::new(file);
+    let mut reader = StateReader::new(state);
     while let Some(item) = reader.next().await? {
         let holds = match item {
             Item::Mode { .. } => continue,

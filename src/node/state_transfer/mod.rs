@@ -1,5 +1,5 @@
 //! The part of a repo's export that `content` does not know: metadata records, datasets and models,
-//! pin requests, IPNS records and the owners of holds. It is one file of [`Item`]s.
+//! pin requests, IPNS records and the owners of holds. It is a series of [`Item`]s.
 //!
 //! Invariants: the state is read before the blocks, so the content that it names is in the export
 //! unless it was removed meanwhile; what is not exported is named; an import can be repeated. A new
@@ -24,7 +24,7 @@ pub use self::file::StateSummary;
 pub use self::import::{ImportLine, ImportedState};
 pub use self::omissions::Omission;
 
-/// One frame of the state file.
+/// One frame of the state.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Item {

@@ -26,12 +26,14 @@ pub(super) async fn readers_of(export: &ExportFolder) -> Readers {
 }
 
 async fn read_mode(export: &ExportFolder) -> Result<Readers, PartError> {
-    let Some(file) = export.state()? else {
-        return Ok(Readers::Anyone);
+    let state = match export.state() {
+        Some(state) => state,
+        None if export.is_public_without_state() => return Ok(Readers::Anyone),
+        None => return Ok(Readers::Members),
     };
 
     let mut readers = Readers::Anyone;
-    let mut reader = StateReader::new(file);
+    let mut reader = StateReader::new(state);
     while let Some(item) = reader.next().await? {
         match item {
             Item::Mode {

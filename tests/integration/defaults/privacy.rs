@@ -198,7 +198,9 @@ fn an_import_keeps_the_export_of_a_private_member_from_outsiders() {
     public.fails(&["--offline", "cat", &secret]);
 
     // An export whose mode cannot be read counts as private.
-    fs::write(path("export/state.bin"), "damaged").unwrap();
+    for copy in ["export/state-0.a", "export/state-0.b"] {
+        fs::write(path(copy), "damaged").unwrap();
+    }
     public.fails(&["repo", "import", &export]);
     public.fails(&["--offline", "cat", &secret]);
 }

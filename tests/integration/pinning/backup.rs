@@ -170,27 +170,11 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
         message
     };
 
-    let mut state = fs::read(at("monday/state.bin")).unwrap();
-    let title = state
-        .windows(6)
-        .position(|bytes| bytes == b"Report")
-        .unwrap();
-    state[title] ^= 1;
-    fs::write(at("monday/state.bin"), state).unwrap();
-    assert!(import(1, "flipped").contains("does not match its checksum"));
+    fs::write(at("monday/state-0.a"), "").unwrap();
+    assert!(import(0, "one copy").contains("1 pin request"));
 
-    fs::write(at("monday/state.bin"), "").unwrap();
-    assert!(import(1, "cut").contains("the file is truncated"));
-
-    fs::remove_file(at("monday/state.bin")).unwrap();
+    fs::remove_file(at("monday/state-0.b")).unwrap();
     assert!(import(1, "lost").contains("skipped state"));
-
-    // Without this key it is an export of a released build.
-    let mut manifest: Value =
-        serde_json::from_slice(&fs::read(at("monday/repo.json")).unwrap()).unwrap();
-    manifest.as_object_mut().unwrap().remove("state").unwrap();
-    fs::write(at("monday/repo.json"), manifest.to_string()).unwrap();
-    assert!(import(0, "released").contains("an older build made it"));
 
     fs::write(at("old/metadata.redb"), [7; 8192]).unwrap();
     let message = ends(1, "old", "repo export tuesday");

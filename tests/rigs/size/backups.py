@@ -64,4 +64,5 @@ def compare(site: Site) -> None:
 
 
 case("ipfs-kit repo export", lambda s: s.kit(f"repo export {s.folder / 'export'}"))
+case("ipfs-kit cluster backups verify: an export", lambda s: s.kit(f"cluster backups verify {s.folder / 'export'}"))
 case("ipfs-kit repo import", lambda s: Daemon(s.folder / "imported").cli("repo", "import", s.folder / "export"))

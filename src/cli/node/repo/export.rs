@@ -1,4 +1,4 @@
-//! `repo export`: writes the whole repo as a folder of documented files.
+//! `repo export`: writes the whole repo into a folder, as the backup of one node.
 
 use std::path::PathBuf;
 
@@ -6,6 +6,7 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_backup::SecretKey;
 use ipfs_kit_base::{PeerId, id_text};
 use ipfs_kit_client::ClientError;
 use ipfs_kit_ipfs::content::repo_transfer::ExportWriter;
@@ -28,7 +29,8 @@ Keys are exported only with --with-keys: anyone who reads them can impersonate t
 The output lists the data that is not exported, such as settings and tokens, and how to back it \
 up.
 Bans and scores of peers, and the cache of job results, are never exported.
-The exit code is 1 when damaged or lost data was left out.
+The exit code is 1 when damaged or lost data was left out. `cluster backups verify DIR` checks an \
+export later.
 
 Examples:
   ipfs-kit repo export backup
@@ -40,6 +42,9 @@ pub(super) struct ExportArgs {
     /// Export this node's private key and the named keys too
     #[arg(long)]
     pub with_keys: bool,
+    /// Encrypt the export with this age key, as `age-keygen -o FILE` writes it
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
     #[command(flatten)]
     pub progress: ProgressArg,
 }
@@ -50,7 +55,7 @@ struct ExportOutput {
     path: String,
     /// Peer ID of the exported node
     peer_id: String,
-    /// Number of blocks in the archive
+    /// Number of blocks in the export
     blocks: u64,
     /// Size of the blocks in bytes
     bytes: u64,
@@ -70,6 +75,7 @@ struct ExportOutput {
 }
 
 pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
+    let key = args.key_file.as_deref().map(SecretKey::read).transpose()?;
     let node = reach::node(context, Need::Repo).await?;
     let repo = context.repo()?;
     if args.with_keys && !node.client().serves(&repo).await {
@@ -83,8 +89,8 @@ pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Failu
 
     let progress = Progress::new(context, args.progress, "exported", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
-    let writer = ExportWriter::begin(&args.dir).map_err(ClientError::from)?;
-    let state = client.export_state(&writer).await?;
+    let mut writer = ExportWriter::begin_with(&args.dir, key).map_err(ClientError::from)?;
+    let state = client.export_state(&mut writer).await?;
     let written = client.export_content(writer, |bytes| progress.bytes(bytes));
     let (mut writer, summary) = written.await?;
     drop(progress);

@@ -32,8 +32,8 @@ const MAX_LISTED_SKIPS: usize = 1000;
     "Every block is hashed, and a pin is made when all of its blocks are durable. Run an \
 interrupted import again to continue it. Items that cannot be imported completely are listed, and \
 the exit code is 1.
-Stop Kubo before you import its folder, which is never written to. Folders are on the daemon's \
-machine.
+Stop Kubo before you import its folder, which is never written to. Folders and the key file are on \
+the daemon's machine.
 
 Examples:
   ipfs-kit repo import monday
@@ -48,6 +48,9 @@ pub(super) struct ImportArgs {
     /// The folder of a Kubo repo, or the address of a running Kubo's API
     #[arg(long, value_name = "DIR|ADDR", conflicts_with = "dir")]
     pub from_kubo: Option<PathBuf>,
+    /// The age key with which the export is encrypted
+    #[arg(long, value_name = "FILE", conflicts_with = "from_kubo")]
+    pub key_file: Option<PathBuf>,
     /// Import the named keys too
     #[arg(long)]
     pub with_keys: bool,
@@ -107,13 +110,14 @@ struct SkippedItem {
 
 pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let from = source(&args)?;
+    let key_file = args.key_file.as_deref().map(canonical).transpose()?;
     let repo = context.repo()?;
     if args.with_keys {
         // This process writes the keys itself, even if a daemon is running.
         ipfs_kit_store::owner::check_owner(&repo)?;
     }
     if args.with_identity {
-        init_identity(&identity(&from)?, &repo)?;
+        init_identity(&identity(&from, key_file.as_deref()).await?, &repo)?;
     }
 
     let node = reach::node(context, Need::Write).await?;
@@ -123,7 +127,7 @@ pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failu
 
     let mut skipped = Vec::new();
     let keys = if args.with_keys {
-        import_keys(&from, &repo, &mut skipped)?
+        import_keys(&from, key_file.as_deref(), &repo, &mut skipped).await?
     } else {
         Vec::new()
     };
@@ -135,6 +139,7 @@ pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failu
     let is_from_kubo = matches!(&from, ImportFrom::KuboFolder(_));
     let request = ImportRequest {
         from,
+        key_file,
         files_to: args.files_to,
         without_files: args.without_files,
         keys_taken: args.with_keys,
@@ -243,10 +248,6 @@ fn report_skipped(skipped: &Skipped) {
 
 /// The source of the import; `--from-kubo` is an address unless it is an existing folder.
 fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
-    let canonical = |dir: &Path| {
-        dir.canonicalize()
-            .map_err(|e| Failure::from(ClientError::file(dir, &e)))
-    };
     let Some(kubo) = &args.from_kubo else {
         return Ok(ImportFrom::Export(canonical(
             args.dir.as_deref().unwrap_or(Path::new(".")),
@@ -277,7 +278,12 @@ fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
     }
 }
 
-fn identity(from: &ImportFrom) -> Result<Keypair, Failure> {
+fn canonical(path: &Path) -> Result<PathBuf, Failure> {
+    let found = path.canonicalize();
+    found.map_err(|e| ClientError::file(path, &e).into())
+}
+
+async fn identity(from: &ImportFrom, key_file: Option<&Path>) -> Result<Keypair, Failure> {
     let key = match from {
         ImportFrom::KuboApi(_) => {
             return Err(Failure::new(
@@ -287,10 +293,10 @@ fn identity(from: &ImportFrom) -> Result<Keypair, Failure> {
         }
         ImportFrom::KuboFolder(dir) => KuboKeys::open_stopped(dir).and_then(|keys| keys.identity()),
         ImportFrom::Export(dir) => {
-            let key = ExportFolder::open(dir).and_then(|export| export.identity());
+            let keys = ExportFolder::open(dir, key_file).await?.keys().await?;
             let missing =
                 || Failure::new("the export has no keys; export again with `--with-keys`");
-            return key.map_err(ClientError::from)?.ok_or_else(missing);
+            return keys.identity()?.ok_or_else(missing);
         }
     };
     Ok(key.map_err(ClientError::from)?)
@@ -318,8 +324,9 @@ fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
 }
 
 /// Imports the named keys and returns their names.
-fn import_keys(
+async fn import_keys(
     from: &ImportFrom,
+    key_file: Option<&Path>,
     repo: &Path,
     skipped: &mut Vec<Skipped>,
 ) -> Result<Vec<String>, Failure> {
@@ -334,12 +341,9 @@ fn import_keys(
             keys
         }
         ImportFrom::Export(dir) => {
-            let theirs = ExportFolder::open(dir).map_err(ClientError::from)?.keys();
-            let mut keys = Vec::new();
-            for name in theirs.names()? {
-                keys.extend(theirs.encoded(&name)?.map(|key| (name, key)));
-            }
-            keys
+            let keys = ExportFolder::open(dir, key_file).await?.keys().await?;
+            let named = keys.named.into_iter();
+            named.map(|(name, key)| (name, key.to_vec())).collect()
         }
     };
 

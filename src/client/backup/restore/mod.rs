@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use ipfs_kit_backup::{Destination, index::Index};
 use ipfs_kit_base::{Cid, HasKind, Kind, time};
 use ipfs_kit_datasets::{SavedName, SavedVersion};
 use ipfs_kit_member::catalog::Entry;
@@ -21,8 +22,8 @@ use ipfs_kit_node::backup::{RestoreCall, RestoreReply};
 
 use self::upload::{Batch, Uploaded};
 use super::{
-    Backup, BackupError, Contents, Destination, HoldLine, Observer, Result, index::Index,
-    lock::Lock, manifest::records_name,
+    Backup, BackupError, Backups, Contents, HoldLine, Observer, Result, lock::Lock,
+    manifest::records_name,
 };
 use crate::{Client, ClientError};
 
@@ -87,7 +88,7 @@ pub async fn restore(
     let lock = Lock::if_writable(destination, observer).await;
 
     let restoring = Box::pin(async {
-        let backup = destination.backup(wanted).await?;
+        let backup = Backup::find(destination, wanted).await?;
         let mut contents = backup.contents(destination).await?;
         if !only.is_empty() {
             contents.keep_only(only)?;
@@ -113,7 +114,7 @@ pub async fn restore(
         // A cluster that came back from a file of its state may have been backed up without them.
         let mut restored = run.tally.into_inner().restored;
         if wanted.is_none() && only.is_empty() {
-            let backups = destination.backups().await?;
+            let backups = Backups::of(destination).await?;
             restored
                 .missing
                 .extend(backups.lost_records(&backup.manifest));

@@ -6,15 +6,13 @@ use std::{collections::HashMap, io};
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream};
 
+use ipfs_kit_backup::pack::{self, Key};
 use ipfs_kit_base::{Cid, cid, dag::car};
 use ipfs_kit_cluster::Pool;
 use ipfs_kit_node::backup::RestoreCall;
 
 use super::{LACKS_BLOCKS, Run};
-use crate::backup::{
-    Result,
-    pack::{self, Key},
-};
+use crate::backup::Result;
 
 /// Roots up to this size are uploaded together.
 const SMALL_BYTES: u64 = 256 << 10;

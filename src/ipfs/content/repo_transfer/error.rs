@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ipfs_kit_backup::DestinationError;
 use ipfs_kit_base::{Cid, HasKind, Kind, units::format_size};
 
 /// Why an export or import failed.
@@ -74,6 +75,9 @@ pub enum TransferError {
         /// The cause.
         reason: String,
     },
+    /// The export or its key cannot be used.
+    #[error(transparent)]
+    Destination(#[from] DestinationError),
     /// Blocks were removed during every attempt to read the pins.
     #[error(
         "failed to export a consistent repo: blocks were removed during each of {tries} attempts \
@@ -103,6 +107,7 @@ impl HasKind for TransferError {
             | TransferError::FilesHere { .. }
             | TransferError::FilesTaken { .. } => Kind::Conflict,
             TransferError::Damaged { .. } => Kind::Corrupt,
+            TransferError::Destination(error) => error.kind(),
             TransferError::Restless { .. } | TransferError::Room { .. } => Kind::Busy,
         }
     }

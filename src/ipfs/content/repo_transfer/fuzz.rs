@@ -6,10 +6,11 @@ use ipfs_kit_base::{Keypair, fuzz::Input};
 use ipfs_kit_store::Pin;
 
 use super::{
-    ContentError, Manifest, PinRow,
+    ContentError, PinRow,
     flatfs::ShardFunction,
     kubo, leveldb, leveldb_checksums,
     pin_spool::{MAX_LINE_BYTES, PinReader},
+    upgrade::ManifestFile,
 };
 
 /// The first byte selects the parser of the rest.
@@ -20,7 +21,7 @@ pub(crate) fn moving(data: &[u8]) {
         1 => index(input),
         2 => record(input.0),
         3 => rule(&String::from_utf8_lossy(input.0)),
-        4 => manifest(input.0),
+        4 => drop(ManifestFile::read(Path::new("/x"), input.0)),
         6 => drop(leveldb_checksums::check_log(input.0)),
         7 => log(input),
         8 => drop(kubo::datastore_paths(Path::new("/x"), input.0)),
@@ -103,18 +104,6 @@ fn rule(text: &str) {
             "{folder}"
         );
     }
-}
-
-/// A manifest survives a round trip.
-fn manifest(text: &[u8]) {
-    let Ok(manifest) = Manifest::read(Path::new("/x"), text) else {
-        return;
-    };
-    let again = serde_json::to_vec(&manifest).expect("plain data becomes JSON");
-    assert_eq!(
-        Manifest::read(Path::new("/x"), &again).expect("what was written is read"),
-        manifest
-    );
 }
 
 /// A key decoded from Kubo survives a round trip.

@@ -1,5 +1,5 @@
-//! Export and import of whole repos: an export is a folder of documented files; imports read such a
-//! folder, the folder of a Kubo repo, or the API of a running Kubo.
+//! Export and import of whole repos: an export is a folder with the backup of one node; imports read
+//! such a folder, the folder of a Kubo repo, or the API of a running Kubo.
 //!
 //! Used by `repo export` and `repo import`. Invariants: a root (a pin or the files tree) is
 //! recorded only after its blocks are durable; every imported block is hashed; the source repo is
@@ -10,6 +10,8 @@
 mod error;
 mod export;
 mod export_folder;
+mod export_writer;
+mod exported_keys;
 mod filestore;
 mod flatfs;
 #[cfg(any(fuzzing, test))]
@@ -18,9 +20,11 @@ mod import;
 mod kubo;
 mod leveldb;
 mod leveldb_checksums;
+mod packed_export;
 mod pin_spool;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::{
     fs::File,
@@ -48,9 +52,12 @@ use ipfs_kit_store::Pin;
 
 pub use error::TransferError;
 pub use export::{ExportPiece, Exported};
-pub use export_folder::STATE_FILE;
-pub use export_folder::{ExportFolder, ExportWriter, Manifest, PinRow};
+pub use export_folder::{ExportFolder, Manifest, StateBytes};
+pub use export_writer::ExportWriter;
+pub use exported_keys::ExportedKeys;
 pub use kubo::{KuboFolder, KuboKeys, NamedKey};
+pub use packed_export::{Losses, PackedExport};
+pub use pin_spool::PinRow;
 
 use super::{Content, ContentError, block_source::channel_stream, mfs::FilesPath};
 

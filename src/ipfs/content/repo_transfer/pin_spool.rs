@@ -7,9 +7,12 @@ use std::{
     path::Path,
 };
 
-use ipfs_kit_store::{Pin, StoreError};
+use serde::{Deserialize, Serialize};
 
-use super::{PinRow, TransferError};
+use ipfs_kit_base::cid;
+use ipfs_kit_store::{Pin, PinKind, StoreError, pins::check_name};
+
+use super::TransferError;
 use crate::content::ContentError;
 
 /// Maximum line length of a pin list: a CID, a name and their JSON syntax.
@@ -18,6 +21,50 @@ pub(super) const MAX_LINE_BYTES: usize = 4096;
 /// Maximum bytes of a pin list: tens of millions of pins. Protects the disk from a malicious
 /// source.
 const MAX_LIST_BYTES: u64 = 4 << 30;
+
+/// A line of a pin list, as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinRow {
+    /// The root.
+    pub cid: String,
+    /// `recursive` or `direct`.
+    pub kind: PinKind,
+    /// The name of the pin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+impl PinRow {
+    pub(super) fn line(&self) -> Vec<u8> {
+        let mut line = serde_json::to_vec(self).expect("plain data becomes JSON");
+        line.push(b'\n');
+        line
+    }
+}
+
+impl From<&Pin> for PinRow {
+    fn from(pin: &Pin) -> Self {
+        PinRow {
+            cid: pin.cid.to_string(),
+            kind: pin.kind,
+            name: pin.name.clone(),
+        }
+    }
+}
+
+impl TryFrom<PinRow> for Pin {
+    type Error = String;
+
+    fn try_from(row: PinRow) -> Result<Pin, String> {
+        let cid = cid::parse(&row.cid).map_err(|e| e.to_string())?;
+        check_name(row.name.as_deref()).map_err(|e| e.to_string())?;
+        Ok(Pin {
+            cid,
+            kind: row.kind,
+            name: row.name,
+        })
+    }
+}
 
 /// A pin list being written.
 pub(super) struct PinSpool {
@@ -38,9 +85,7 @@ impl PinSpool {
     }
 
     pub(super) fn push(&mut self, pin: &Pin) -> Result<(), ContentError> {
-        let mut line = serde_json::to_vec(&PinRow::from(pin)).expect("plain data becomes JSON");
-        line.push(b'\n');
-
+        let line = PinRow::from(pin).line();
         self.bytes += line.len() as u64;
         if self.bytes > MAX_LIST_BYTES {
             return Err(TransferError::Damaged {

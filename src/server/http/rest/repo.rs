@@ -41,6 +41,9 @@ pub enum ImportFrom {
 pub struct ImportRequest {
     /// The source.
     pub from: ImportFrom,
+    /// The file with the age key of an encrypted export, on the machine of the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<PathBuf>,
     /// The new directory for the imported files tree; by default the tree replaces the root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_to: Option<String>,
@@ -58,7 +61,7 @@ pub async fn export(State(node): State<Node>, params: Params) -> Result<Response
     reply::stream(StreamType::Bytes, params.trailers, Box::pin(pieces)).await
 }
 
-/// Exports everything else that users have stored, as the bytes of one file.
+/// Exports everything else that users have stored, as bytes.
 pub async fn export_state(
     State(node): State<Node>,
     params: Params,
@@ -77,6 +80,7 @@ pub async fn import(
 ) -> Result<Response<Body>, HttpError> {
     let ImportRequest {
         from,
+        key_file,
         files_to,
         without_files,
         keys_taken,
@@ -98,8 +102,10 @@ pub async fn import(
 
     let lines = match from {
         ImportFrom::Export(dir) => {
-            let export = ExportFolder::open(&absolute(dir)?)?.keys_taken(keys_taken);
-            node.import_export(export, files).await?
+            let key_file = key_file.map(absolute).transpose()?;
+            let export = ExportFolder::open(&absolute(dir)?, key_file.as_deref()).await?;
+            node.import_export(export.keys_taken(keys_taken), files)
+                .await?
         }
         ImportFrom::KuboFolder(dir) => {
             let kubo = KuboFolder::open(&absolute(dir)?, node.repo().scratch()?).await?;

@@ -106,10 +106,7 @@ fn node() -> Vec<Route> {
             "Export the repo's other data",
             repo::export_state,
         )
-        .note(
-            "Metadata, datasets, models, pin requests and names: the file `state.bin` of an \
-             export.",
-        )
+        .note("Metadata, datasets, models, pin requests and names: the state of an export.")
         .bytes("text/plain"),
         Route::post(
             "/api/v2/repo/import",

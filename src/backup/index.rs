@@ -7,17 +7,17 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use ipfs_kit_base::{Block, Cid};
 
-use super::{
+use crate::{
     Destination, Result,
     pack::{self, Entry, INDEXES, Key, PACKS, PackIndex, Place, index_name, pack_name},
 };
 
 /// Packs that are checked or read at once.
-pub(super) const CONCURRENT_PACKS: usize = 4;
+pub const CONCURRENT_PACKS: usize = 4;
 const CONCURRENT_INDEXES: usize = 16;
 
 #[derive(Default)]
-pub(super) struct Index {
+pub struct Index {
     pub packs: Vec<Pack>,
     /// Of several copies of a block, the one in the first intact pack.
     blocks: HashMap<Key, Stored>,
@@ -25,7 +25,7 @@ pub(super) struct Index {
     sizes: HashMap<Key, Option<u64>>,
 }
 
-pub(super) struct Pack {
+pub struct Pack {
     pub id: String,
     pub bytes: u64,
     pub is_damaged: bool,
@@ -38,22 +38,22 @@ struct Stored {
     links: Box<[Key]>,
 }
 
-/// How closely [`Index::load`] looks.
+/// How closely a [`Load`] looks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Depth {
+pub enum Depth {
     /// Only packs without an index, or of another size, are read.
     Sizes,
     Data,
 }
 
 /// What was wrong with a pack when it was loaded.
-pub(super) struct Fault {
+pub struct Fault {
     pub id: String,
     pub kind: FaultKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum FaultKind {
+pub enum FaultKind {
     Missing,
     Damaged,
     /// An interrupted backup leaves such a pack too.
@@ -61,7 +61,7 @@ pub(super) enum FaultKind {
 }
 
 /// One load of a destination's indexes.
-pub(super) struct Load<'a> {
+pub struct Load<'a> {
     pub destination: &'a Destination,
     pub depth: Depth,
     /// Whether wrong indexes are corrected, so that later commands know of the damage.
@@ -71,7 +71,7 @@ pub(super) struct Load<'a> {
 }
 
 impl Load<'_> {
-    pub(super) async fn run(&self) -> Result<(Index, Vec<Fault>)> {
+    pub async fn run(&self) -> Result<(Index, Vec<Fault>)> {
         // The indexes first: a running backup writes each after its pack.
         let storage = &self.destination.storage;
         let indexed = storage.list(INDEXES).await?;
@@ -103,7 +103,7 @@ impl Load<'_> {
     }
 
     /// `bytes` is the size of the pack, if it is listed.
-    pub(super) async fn pack(
+    pub async fn pack(
         &self,
         id: String,
         bytes: Option<u64>,
@@ -135,7 +135,7 @@ impl Load<'_> {
 }
 
 impl Fault {
-    pub(super) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         match self.kind {
             FaultKind::Missing => format!("{} is missing", pack_name(&self.id)),
             FaultKind::Damaged => format!("{} is damaged", pack_name(&self.id)),
@@ -146,10 +146,7 @@ impl Fault {
 
 impl Index {
     /// Loads the indexes, and trusts the packs that have their size.
-    pub(super) async fn load(
-        destination: &Destination,
-        may_write: bool,
-    ) -> Result<(Index, Vec<Fault>)> {
+    pub async fn load(destination: &Destination, may_write: bool) -> Result<(Index, Vec<Fault>)> {
         let load = Load {
             destination,
             depth: Depth::Sizes,
@@ -159,7 +156,7 @@ impl Index {
         load.run().await
     }
 
-    pub(super) fn add(&mut self, id: String, index: PackIndex) {
+    pub fn add(&mut self, id: String, index: PackIndex) {
         let pack = self.packs.len() as u32;
         self.packs.push(Pack {
             id,
@@ -177,12 +174,12 @@ impl Index {
         self.sizes = HashMap::new();
     }
 
-    pub(super) fn has(&self, key: &Key) -> bool {
+    pub fn has(&self, key: &Key) -> bool {
         self.blocks.contains_key(key)
     }
 
     /// The size of a DAG, in which a block counts for each link to it; `None` unless it is complete.
-    pub(crate) fn size_of(&mut self, root: &Cid) -> Option<u64> {
+    pub fn size_of(&mut self, root: &Cid) -> Option<u64> {
         let mut sizes = keys_of(root).into_iter().map(|key| self.size_below(key));
         sizes.try_fold(0, |sum: u64, size| Some(sum.saturating_add(size?)))
     }
@@ -210,10 +207,7 @@ impl Index {
     }
 
     /// The stored blocks that these roots lead to.
-    pub(crate) fn reached_from<'a>(
-        &self,
-        roots: impl IntoIterator<Item = &'a Cid>,
-    ) -> HashSet<Key> {
+    pub fn reached_from<'a>(&self, roots: impl IntoIterator<Item = &'a Cid>) -> HashSet<Key> {
         let mut pending = Vec::from_iter(roots.into_iter().flat_map(keys_of));
         let mut reached = HashSet::new();
         while let Some(key) = pending.pop() {
@@ -227,7 +221,7 @@ impl Index {
     }
 
     /// The stored ones of these blocks for each position in [`Index::packs`], in their order there.
-    pub(crate) fn by_pack(
+    pub fn by_pack(
         &self,
         keys: impl IntoIterator<Item = Key>,
     ) -> BTreeMap<usize, Vec<(Key, Place)>> {
@@ -245,18 +239,18 @@ impl Index {
         packs
     }
 
-    pub(crate) fn bytes_of(&self, keys: &HashSet<Key>) -> u64 {
+    pub fn bytes_of(&self, keys: &HashSet<Key>) -> u64 {
         let stored = keys.iter().filter_map(|key| self.blocks.get(key));
         stored.map(|stored| u64::from(stored.place.bytes)).sum()
     }
 
-    pub(crate) fn links_of(&self, key: &Key) -> Vec<Key> {
+    pub fn links_of(&self, key: &Key) -> Vec<Key> {
         let stored = self.blocks.get(key);
         stored.map_or(Vec::new(), |stored| stored.links.to_vec())
     }
 
     /// Downloads blocks, a pack at a time. Missing and damaged ones are left out.
-    pub(super) fn read<'a>(
+    pub fn read<'a>(
         &'a self,
         destination: &'a Destination,
         keys: Vec<Key>,

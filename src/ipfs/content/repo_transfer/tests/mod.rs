@@ -1,5 +1,7 @@
 //! Tests of repo export and import, with damaged and malicious sources.
 
+mod damage;
+
 use std::{
     collections::BTreeSet,
     fs,
@@ -17,12 +19,12 @@ use futures::{
 };
 use parking_lot::Mutex;
 
-use ipfs_kit_base::{Cid, Codec, Hash, MAX_BLOCK_BYTES};
+use ipfs_kit_base::{Cid, Codec, Hash, MAX_BLOCK_BYTES, PeerId, dag::car};
 use ipfs_kit_store::{Pin, PinKind, Repo, StoreOptions};
 
 use super::{
     ExportFolder, ExportPiece, ExportWriter, Exported, FilesImport, ImportEvent, ImportProgress,
-    ImportSource, SourceBlock,
+    ImportSource, PinRow, SourceBlock,
 };
 use crate::content::{AddOptions, BlockFormat, Content, ContentError, mfs::FilesPath};
 
@@ -88,7 +90,10 @@ fn pins(content: &Content) -> Vec<Pin> {
 }
 
 async fn export(content: &Content, to: &Path) -> Exported {
-    let mut writer = ExportWriter::begin(to).unwrap();
+    export_with(content, ExportWriter::begin(to).unwrap()).await
+}
+
+async fn export_with(content: &Content, mut writer: ExportWriter) -> Exported {
     let mut pieces = content.export_repo();
     while let Some(piece) = pieces.try_next().await.unwrap() {
         match piece {
@@ -102,6 +107,10 @@ async fn export(content: &Content, to: &Path) -> Exported {
         }
     }
     panic!("no end");
+}
+
+async fn opened(dir: &Path) -> Arc<ExportFolder> {
+    Arc::new(ExportFolder::open(dir, None).await.unwrap())
 }
 
 /// Imports a repo; returns the final totals and the skipped items.
@@ -138,8 +147,9 @@ async fn an_import_copies_everything_and_nothing_twice() {
     assert!(!dir.path().join("export.partial").exists());
 
     let to = content(&dir.path().join("to"));
-    let folder = || Arc::new(ExportFolder::open(&out).unwrap());
-    let (moved, left) = import(&to, folder(), FilesImport::AsRoot).await.unwrap();
+    let (moved, left) = import(&to, opened(&out).await, FilesImport::AsRoot)
+        .await
+        .unwrap();
     assert_eq!(
         (moved.blocks, moved.pins_brought, left.len()),
         (done.blocks, 2, 0)
@@ -148,7 +158,9 @@ async fn an_import_copies_everything_and_nothing_twice() {
     assert_eq!(pins(&to), pins(&from));
     assert_eq!(to.files().root().unwrap(), from.files().root().unwrap());
 
-    let (again, _) = import(&to, folder(), FilesImport::AsRoot).await.unwrap();
+    let (again, _) = import(&to, opened(&out).await, FilesImport::AsRoot)
+        .await
+        .unwrap();
     assert_eq!(
         (again.blocks, again.pins_brought, again.pins_here),
         (0, 0, 2)
@@ -178,111 +190,53 @@ fn an_export_replaces_only_an_empty_folder() {
 }
 
 #[tokio::test]
-async fn valid_blocks_of_a_damaged_export_are_imported() {
+async fn only_an_interrupted_export_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
-    let out = dir.path().join("export");
-    export(&from, &out).await;
+    let out = dir.path().join("out");
+    let partial = dir.path().join("out.partial");
 
-    let car = out.join("blocks.car");
-    let whole = fs::read(&car).unwrap();
-    let mut bent = whole.clone();
-    let at = bent.len() / 2;
-    bent[at] ^= 1;
-    let few = whole[..whole.len() / 3].to_vec();
-    let pins_path = out.join("pins.jsonl");
-    let rows = fs::read(&pins_path).unwrap();
+    let mut writer = ExportWriter::begin(&partial).unwrap();
+    writer.state(b"state").unwrap();
+    writer.keys(from.repo().dir()).unwrap();
+    export_with(&from, writer).await;
 
-    for (n, (what, bytes, said)) in [
-        ("a bit flipped", bent, "block "),
-        ("cut off", few, "archive "),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        fs::write(&car, bytes).unwrap();
-        let to = content(&dir.path().join(format!("to-{n}")));
-        let (moved, left) = import(
-            &to,
-            Arc::new(ExportFolder::open(&out).unwrap()),
-            FilesImport::AsRoot,
-        )
-        .await
-        .unwrap();
-        assert!(
-            moved.blocks > 5 && moved.blocks < blocks(&from).await.len() as u64,
-            "{what}: {moved:?}"
-        );
-        assert!(
-            left.iter().any(|left| left.starts_with(said)),
-            "{what}: {left:?}"
-        );
-        let lacking = left.iter().filter(|left| left.starts_with("pin ")).count();
-        assert_eq!(pins(&to).len() + lacking, 2, "{what}: {left:?}");
-        for pin in pins(&to)
-            .iter()
-            .filter(|pin| pin.kind == PinKind::Recursive)
-        {
-            assert!(
-                to.offline().fetch(&pin.cid).await.is_ok(),
-                "{what}: a pin without all its blocks"
-            );
-        }
-    }
+    fs::write(partial.join("notes-1.a"), "mine").unwrap();
+    let refused = ExportWriter::begin(&out).err().unwrap().to_string();
+    assert!(refused.contains("not an interrupted export"), "{refused}");
 
-    let cases: [(&str, Vec<u8>); 2] = [
-        (
-            "a pin missing",
-            rows[..rows.iter().position(|b| *b == b'\n').unwrap() + 1].to_vec(),
-        ),
-        ("an endless line", vec![b'x'; 10_000]),
-    ];
-    fs::write(&car, &whole).unwrap();
-    for (n, (what, pin_bytes)) in cases.into_iter().enumerate() {
-        fs::write(&pins_path, pin_bytes).unwrap();
-        let to = content(&dir.path().join(format!("no-{n}")));
-        let (_, left) = import(
-            &to,
-            Arc::new(ExportFolder::open(&out).unwrap()),
-            FilesImport::AsRoot,
-        )
-        .await
-        .unwrap();
-        assert!(
-            left.iter()
-                .any(|left| left.starts_with("archive pins.jsonl")),
-            "{what}: {left:?}"
-        );
-        assert_eq!(
-            (pins(&to).len(), to.files().root().unwrap()),
-            (1 - n, from.files().root().unwrap()),
-            "{what}"
-        );
-    }
+    fs::remove_file(partial.join("notes-1.a")).unwrap();
+    ExportWriter::begin(&out).unwrap();
+    assert_eq!(fs::read_dir(&partial).unwrap().count(), 0);
+}
 
-    fs::write(&pins_path, rows).unwrap();
-    let to = content(&dir.path().join("to-0"));
-    let (moved, _) = import(
-        &to,
-        Arc::new(ExportFolder::open(&out).unwrap()),
-        FilesImport::AsRoot,
-    )
-    .await
-    .unwrap();
-    assert_eq!(
-        (moved.pins_brought + moved.pins_here, pins(&to)),
-        (2, pins(&from))
-    );
+#[tokio::test]
+async fn many_pins_take_several_pieces_and_those_of_an_earlier_attempt_are_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("out");
+    let pin = |name: &str| Pin {
+        cid: *crate::content::block_source::empty_dir().cid(),
+        kind: PinKind::Direct,
+        name: Some(name.repeat(255)),
+    };
+    let rows = |name| vec![PinRow::from(&pin(name)); 26_000];
 
-    fs::write(out.join("repo.json"), "{").unwrap();
-    assert!(ExportFolder::open(&out).is_err());
-    assert!(
-        ExportFolder::open(dir.path())
-            .err()
-            .unwrap()
-            .to_string()
-            .contains("repo export")
-    );
+    let mut writer = ExportWriter::begin(&out).unwrap();
+    writer.car(&car::header(&[])).unwrap();
+    writer.pins(&rows("a")).unwrap();
+    writer.again().unwrap();
+    writer.pins(&rows("b")).unwrap();
+    writer.pins(&rows("c")[..1]).unwrap();
+    let done = Exported {
+        pins: 26_001,
+        ..Exported::default()
+    };
+    writer.finish(&PeerId::random(), &done).unwrap();
+
+    let read: Vec<Pin> = opened(&out).await.pins().try_collect().await.unwrap();
+    assert!(out.join("pins-1.a").exists());
+    assert_eq!(read.len(), 26_001);
+    assert_eq!(read[25_999..], [pin("b"), pin("c")]);
 }
 
 #[tokio::test]
@@ -301,8 +255,7 @@ async fn local_files_trees_are_not_replaced() {
         .await
         .unwrap();
 
-    let folder = || Arc::new(ExportFolder::open(&out).unwrap());
-    let error = import(&to, folder(), FilesImport::AsRoot)
+    let error = import(&to, opened(&out).await, FilesImport::AsRoot)
         .await
         .unwrap_err()
         .to_string();
@@ -310,11 +263,13 @@ async fn local_files_trees_are_not_replaced() {
     // It was refused before any copy.
     assert!(pins(&to).is_empty());
 
-    let (moved, _) = import(&to, folder(), FilesImport::No).await.unwrap();
+    let (moved, _) = import(&to, opened(&out).await, FilesImport::No)
+        .await
+        .unwrap();
     assert_eq!((moved.pins_brought, moved.files_root), (2, None));
     let path = FilesPath::parse("/theirs").unwrap();
     for _ in 0..2 {
-        import(&to, folder(), FilesImport::Into(path.clone()))
+        import(&to, opened(&out).await, FilesImport::Into(path.clone()))
             .await
             .unwrap();
         let stat = to.files().stat("/theirs", false).await.unwrap();
@@ -324,7 +279,7 @@ async fn local_files_trees_are_not_replaced() {
 
     // A different existing directory is detected before any copy.
     let mine = FilesPath::parse("/mine").unwrap();
-    let error = import(&to, folder(), FilesImport::Into(mine))
+    let error = import(&to, opened(&out).await, FilesImport::Into(mine))
         .await
         .unwrap_err()
         .to_string();
@@ -734,7 +689,7 @@ async fn damaged_blocks_are_listed_and_others_exported() {
     assert_eq!((again.damaged, again.left_out.len()), (1, 1));
 
     let to = content(&dir.path().join("to"));
-    let folder = Arc::new(ExportFolder::open(&dir.path().join("out")).unwrap());
+    let folder = opened(&dir.path().join("out")).await;
     let (moved, left) = import(&to, folder, FilesImport::AsRoot).await.unwrap();
     assert_eq!((moved.pins_brought, left.len()), (2, 1));
     assert!(left[0].contains(&victim.to_string()));
@@ -761,13 +716,9 @@ async fn copies_that_a_member_holds_for_the_cluster_are_exported_as_pins() {
     let out = dir.path().join("export");
     assert_eq!(export(&from, &out).await.pins, 2);
     let to = content(&dir.path().join("to"));
-    import(
-        &to,
-        Arc::new(ExportFolder::open(&out).unwrap()),
-        FilesImport::No,
-    )
-    .await
-    .unwrap();
+    import(&to, opened(&out).await, FilesImport::No)
+        .await
+        .unwrap();
     let names = [copy, own].map(|cid| to.repo().pins().get(&cid).unwrap().unwrap().name);
     assert_eq!(names, [Some("cluster".into()), None]);
 }

@@ -5,34 +5,45 @@ use std::{
     fs::{self, DirBuilder, File},
     io::{self, Read, Seek, SeekFrom, Write},
     ops::Range,
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
+use rustix::fs::OFlags;
 
 use ipfs_kit_base::HasKind;
-use ipfs_kit_tier::BucketFolder;
 
-use super::{BackupError, Result, blocking};
+use crate::{DestinationError, Result, blocking};
 
 /// The start of the name of a file that is being written.
-pub(super) const UNFINISHED: &str = ".unfinished-";
+pub const UNFINISHED: &str = ".unfinished-";
 /// No object that a backup writes is larger.
 const MAX_OBJECT_BYTES: u64 = 1 << 30;
 
 #[derive(Clone)]
 pub enum Storage {
     Folder(PathBuf),
-    Bucket(Arc<BucketFolder>),
+    Bucket(Arc<dyn Bucket>),
+}
+
+/// The objects below a prefix of a bucket. The methods are those of [`Storage`].
+#[async_trait]
+pub trait Bucket: Send + Sync {
+    async fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>>;
+    async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;
+    async fn put(&self, name: &str, data: Bytes) -> Result<()>;
+    async fn delete(&self, name: &str) -> Result<()>;
+    fn keeps_deleted(&self) -> bool;
 }
 
 impl Storage {
     /// The names and sizes of a folder's entries; none if it does not exist.
-    pub(super) async fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
+    pub async fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
         match self {
-            Storage::Bucket(bucket) => Ok(bucket.list(folder).await?),
+            Storage::Bucket(bucket) => bucket.list(folder).await,
             Storage::Folder(root) => {
                 let listing = on_file("list", root.join(folder), |path| unless_absent(list(path)));
                 Ok(listing.await?.unwrap_or_default())
@@ -41,9 +52,9 @@ impl Storage {
     }
 
     /// Reads an object, or the part of `range` that it has; `None` if there is no such object.
-    pub(super) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+    pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
         match self {
-            Storage::Bucket(bucket) => Ok(bucket.get(name, range).await?),
+            Storage::Bucket(bucket) => bucket.get(name, range).await,
             Storage::Folder(root) => {
                 let range = range.unwrap_or(0..MAX_OBJECT_BYTES);
                 on_file("read", root.join(name), |path| {
@@ -55,24 +66,27 @@ impl Storage {
     }
 
     /// Stores an object durably, in place of any of its name.
-    pub(super) async fn put(&self, name: &str, data: Bytes) -> Result<()> {
+    pub async fn put(&self, name: &str, data: Bytes) -> Result<()> {
         match self {
-            Storage::Bucket(bucket) => Ok(bucket.put(name, data).await?),
+            Storage::Bucket(bucket) => bucket.put(name, data).await,
             Storage::Folder(root) => {
-                on_file("write", root.join(name), move |path| write(path, &data)).await
+                on_file("write", root.join(name), move |path| {
+                    write_object(path, &data)
+                })
+                .await
             }
         }
     }
 
     /// Whether a deletion has left an old version, which still takes space.
-    pub(super) fn keeps_deleted(&self) -> bool {
+    pub fn keeps_deleted(&self) -> bool {
         matches!(self, Storage::Bucket(bucket) if bucket.keeps_deleted())
     }
 
     /// Deletes an object durably, if it exists.
-    pub(super) async fn delete(&self, name: &str) -> Result<()> {
+    pub async fn delete(&self, name: &str) -> Result<()> {
         match self {
-            Storage::Bucket(bucket) => Ok(bucket.delete(name).await?),
+            Storage::Bucket(bucket) => bucket.delete(name).await,
             Storage::Folder(root) => {
                 let deleting = on_file("delete", root.join(name), |path| {
                     unless_absent(delete(path))
@@ -96,7 +110,7 @@ async fn on_file<T: Send + 'static>(
                 message += "; choose a larger disk or make room, and repeat the command; if it has \
                     finished backups, `ipfs-kit cluster backups prune` deletes the older ones";
             }
-            BackupError::new(HasKind::kind(&error), message)
+            DestinationError::new(HasKind::kind(&error), message)
         })
     });
     working.await?
@@ -124,7 +138,11 @@ fn list(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
 }
 
 fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
-    let mut file = File::open(path)?;
+    // Opening a pipe would otherwise wait for a writer.
+    let mut file = File::options()
+        .read(true)
+        .custom_flags(OFlags::NONBLOCK.bits() as i32)
+        .open(path)?;
     let end = range.end.min(file.metadata()?.len());
     let length = end.saturating_sub(range.start);
 
@@ -134,8 +152,8 @@ fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Only the owner may read the file, and the folders that are made for it.
-fn write(path: &Path, data: &[u8]) -> io::Result<()> {
+/// Writes a file whole and durably. Only the owner may read it, and a folder that is made for it.
+pub fn write_object(path: &Path, data: &[u8]) -> io::Result<()> {
     let folder = parent(path);
     if !folder.is_dir() {
         // Not its ancestors: they may be a disk that is not mounted.

@@ -13,10 +13,10 @@ use bytes::Bytes;
 
 use ipfs_kit_base::{HasKind, Kind, text_file};
 
-use super::{BackupError, Result};
+use crate::{DestinationError, Result};
 
 /// The first bytes of an encrypted object.
-pub(super) const MAGIC: &[u8] = b"age-encryption.org/";
+pub(crate) const MAGIC: &[u8] = b"age-encryption.org/";
 /// The header for one recipient is shorter.
 const MAX_HEADER_BYTES: u64 = 4_096;
 /// age encrypts chunks of this size, and adds a tag to each.
@@ -35,7 +35,7 @@ impl SecretKey {
     pub fn read(path: &Path) -> Result<SecretKey> {
         let failed = |kind, reason: String| {
             let message = format!("failed to read the key in {}: {reason}", path.display());
-            BackupError::new(kind, message)
+            DestinationError::new(kind, message)
         };
         let text = File::open(path)
             .and_then(|file| text_file::read_lossy(file, MAX_KEY_FILE_BYTES))
@@ -57,7 +57,7 @@ impl SecretKey {
         classic.or_else(|| Some(SecretKey::PostQuantum(Box::new(line.parse().ok()?))))
     }
 
-    pub(super) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
+    fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
         let encrypted = match self {
             SecretKey::Classic(identity) => age::encrypt(&identity.to_public(), plain),
             SecretKey::PostQuantum(identity) => age::encrypt(&identity.to_public(), plain),
@@ -66,7 +66,7 @@ impl SecretKey {
     }
 
     /// A reader of the plain bytes; `None` if the header is damaged, or is for another key.
-    pub(super) fn decrypt<R: Read>(&self, encrypted: R) -> Option<StreamReader<R>> {
+    pub(crate) fn decrypt<R: Read>(&self, encrypted: R) -> Option<StreamReader<R>> {
         let identity: &dyn age::Identity = match self {
             SecretKey::Classic(identity) => identity,
             SecretKey::PostQuantum(identity) => &**identity,
@@ -76,11 +76,19 @@ impl SecretKey {
     }
 }
 
+/// The bytes of an object with this content. Blocks.
+pub(crate) fn seal(key: Option<&SecretKey>, plain: Vec<u8>) -> Bytes {
+    match key {
+        Some(key) => key.encrypt(&plain).into(),
+        None => plain.into(),
+    }
+}
+
 /// The range of an encrypted object that has its header.
-pub(super) const HEADER: Range<u64> = 0..MAX_HEADER_BYTES;
+pub(crate) const HEADER: Range<u64> = 0..MAX_HEADER_BYTES;
 
 /// The range of an encrypted object that [`read_at`] needs, beside the header.
-pub(super) fn encrypted_range(plain: &Range<u64>) -> Range<u64> {
+pub(crate) fn encrypted_range(plain: &Range<u64>) -> Range<u64> {
     let first_chunk = plain.start.saturating_sub(1) / CHUNK_BYTES;
     let end_chunk = plain.end.div_ceil(CHUNK_BYTES);
     let stride = CHUNK_BYTES + TAG_BYTES;
@@ -88,7 +96,7 @@ pub(super) fn encrypted_range(plain: &Range<u64>) -> Range<u64> {
 }
 
 /// Reads plain bytes, which do not begin at 0.
-pub(super) fn read_at(reader: &mut StreamReader<Pieces>, range: Range<u64>) -> io::Result<Bytes> {
+pub(crate) fn read_at(reader: &mut StreamReader<Pieces>, range: Range<u64>) -> io::Result<Bytes> {
     // A seek to the start of a chunk would read the end of the object.
     let lead = u64::from(range.start.is_multiple_of(CHUNK_BYTES));
     reader.seek(SeekFrom::Start(range.start.saturating_sub(lead)))?;
@@ -100,14 +108,14 @@ pub(super) fn read_at(reader: &mut StreamReader<Pieces>, range: Range<u64>) -> i
 
 /// The downloaded parts of an object. It seems to end wherever they do.
 #[derive(Clone)]
-pub(super) struct Pieces {
+pub(crate) struct Pieces {
     /// Each with its offset.
     pieces: Vec<(u64, Bytes)>,
     position: u64,
 }
 
 impl Pieces {
-    pub(super) fn new(pieces: Vec<(u64, Bytes)>) -> Self {
+    pub(crate) fn new(pieces: Vec<(u64, Bytes)>) -> Self {
         Pieces {
             pieces,
             position: 0,
@@ -115,7 +123,7 @@ impl Pieces {
     }
 
     /// The longest run of downloaded bytes from this offset on.
-    pub(super) fn from(&self, offset: u64) -> Bytes {
+    pub(crate) fn from(&self, offset: u64) -> Bytes {
         let rest_of = |(start, bytes): &(u64, Bytes)| {
             let skipped = usize::try_from(offset.checked_sub(*start)?).ok()?;
             (skipped <= bytes.len()).then(|| bytes.slice(skipped..))

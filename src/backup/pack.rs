@@ -8,25 +8,28 @@ use sha2::{Digest, Sha256};
 
 use ipfs_kit_base::{
     Block, Cid, Hash, cid,
-    dag::{self, car},
+    dag::{
+        self,
+        car::{self, Section},
+    },
     random,
 };
 
-use super::{
+use crate::{
     Destination, Result, SecretKey, blocking,
     encryption::{self, Pieces},
 };
 
-pub(super) const PACKS: &str = "packs";
-pub(super) const INDEXES: &str = "indexes";
+pub const PACKS: &str = "packs";
+pub const INDEXES: &str = "indexes";
 /// A pack is written when it has this size.
-const PACK_BYTES: usize = 16 << 20;
+pub const PACK_BYTES: usize = 16 << 20;
 /// Blocks that are this close are read in one request.
 const MAX_GAP_BYTES: u64 = 256 << 10;
 
 /// Names a block by its codec and its hash, in less memory than a CID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Key(#[serde(with = "serde_bytes")] [u8; 20]);
+pub struct Key(#[serde(with = "serde_bytes")] [u8; 20]);
 
 /// A key is a digest, so a part of it spreads as well as the whole, and is quicker to hash.
 impl hash::Hash for Key {
@@ -37,19 +40,19 @@ impl hash::Hash for Key {
 }
 
 impl Key {
-    pub(super) fn of(cid: &Cid) -> Key {
+    pub fn of(cid: &Cid) -> Key {
         let digest = Sha256::digest(Cid::new_v1(cid.codec(), *cid.hash()).to_bytes());
         Key(*digest.first_chunk().expect("a digest has 32 bytes"))
     }
 }
 
 /// The bytes of a block that its CID contains.
-pub(super) fn inline_data(cid: &Cid) -> Option<&[u8]> {
+pub fn inline_data(cid: &Cid) -> Option<&[u8]> {
     (cid.hash().code() == Hash::Identity.code()).then(|| cid.hash().digest())
 }
 
 /// Replaces inline blocks, which need no place in a pack, by the blocks that they link to.
-pub(super) fn without_inline(mut links: Vec<(Cid, u64)>) -> Vec<(Cid, u64)> {
+pub fn without_inline(mut links: Vec<(Cid, u64)>) -> Vec<(Cid, u64)> {
     let mut stored = Vec::with_capacity(links.len());
     links.reverse();
 
@@ -66,13 +69,18 @@ pub(super) fn without_inline(mut links: Vec<(Cid, u64)>) -> Vec<(Cid, u64)> {
 }
 
 /// The links of a block with their declared sizes, or 0. A malformed block has none.
-pub(super) fn links_of(block: &Block) -> Vec<(Cid, u64)> {
+pub fn links_of(block: &Block) -> Vec<(Cid, u64)> {
     without_inline(dag::parts::sized_links(block.cid(), block.data()).unwrap_or_default())
+}
+
+fn keys_below(block: &Block) -> Vec<Key> {
+    let links = links_of(block).into_iter();
+    links.map(|(link, _)| Key::of(&link)).collect()
 }
 
 /// Where a block is in its pack, before encryption: its CID, and then its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub struct Place {
     pub offset: u32,
     pub bytes: u32,
 }
@@ -85,11 +93,11 @@ impl Place {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Entry(pub Key, pub Place, pub Vec<Key>);
+pub struct Entry(pub Key, pub Place, pub Vec<Key>);
 
 /// The intact blocks of a pack, with their links.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct PackIndex {
+pub struct PackIndex {
     /// The size and the CRC-32 of the object.
     pub bytes: u64,
     pub checksum: u32,
@@ -98,7 +106,7 @@ pub(super) struct PackIndex {
     pub entries: Vec<Entry>,
 }
 
-pub(super) struct PackBuilder {
+pub struct PackBuilder {
     car: Vec<u8>,
     entries: Vec<Entry>,
 }
@@ -113,7 +121,12 @@ impl Default for PackBuilder {
 }
 
 impl PackBuilder {
-    pub(super) fn add(&mut self, block: &Block, links: Vec<Key>) {
+    /// Adds a block, and reads its links.
+    pub fn add(&mut self, block: &Block) {
+        self.add_with_links(block, keys_below(block));
+    }
+
+    pub fn add_with_links(&mut self, block: &Block, links: Vec<Key>) {
         self.car
             .extend(car::section_head(block.cid(), block.data().len()));
         let offset = self.car.len() - block.cid().encoded_len();
@@ -126,51 +139,61 @@ impl PackBuilder {
         self.entries.push(Entry(Key::of(block.cid()), place, links));
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.car.len() >= PACK_BYTES
     }
 
-    /// Stores the pack and its index. Returns the pack's id, that index, and the bytes of both.
-    pub(super) async fn write(self, destination: &Destination) -> Result<(String, PackIndex, u64)> {
-        let PackBuilder { car, entries } = self;
-        let sealer = destination.clone();
-        let sealing = blocking(move || {
-            let object = sealer.seal(car);
-            (crc32fast::hash(&object), object)
-        });
-        let (checksum, object) = sealing.await?;
+    /// Encrypts the pack, and gives it an id. Blocks.
+    pub fn seal(self, key: Option<&SecretKey>) -> SealedPack {
+        let object = encryption::seal(key, self.car);
+        SealedPack {
+            id: data_encoding::HEXLOWER.encode(&random::bytes::<16>()),
+            index: PackIndex {
+                bytes: object.len() as u64,
+                checksum: crc32fast::hash(&object),
+                is_damaged: false,
+                entries: self.entries,
+            },
+            object,
+        }
+    }
 
-        let id = data_encoding::HEXLOWER.encode(&random::bytes::<16>());
-        let index = PackIndex {
-            bytes: object.len() as u64,
-            checksum,
-            is_damaged: false,
-            entries,
-        };
+    /// Stores the pack and its index. Returns the pack's id, that index, and the bytes of both.
+    pub async fn write(self, destination: &Destination) -> Result<(String, PackIndex, u64)> {
+        let key = destination.key.clone();
+        let SealedPack { id, object, index } = blocking(move || self.seal(key.as_ref())).await?;
+
         destination.storage.put(&pack_name(&id), object).await?;
         let written = index.bytes + destination.put(&index_name(&id), &index).await?;
         Ok((id, index, written))
     }
 }
 
-pub(super) fn is_id(name: &str) -> bool {
+/// A pack that is ready to be stored.
+pub struct SealedPack {
+    pub id: String,
+    pub object: Bytes,
+    pub index: PackIndex,
+}
+
+pub fn is_id(name: &str) -> bool {
     name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-pub(super) fn pack_name(id: &str) -> String {
+pub fn pack_name(id: &str) -> String {
     format!("{PACKS}/{id}")
 }
 
-pub(super) fn index_name(id: &str) -> String {
+pub fn index_name(id: &str) -> String {
     format!("{INDEXES}/{id}")
 }
 
 /// Downloads blocks of one pack. Each is `None` if it is missing or damaged.
-pub(super) async fn read_blocks(
+pub async fn read_blocks(
     destination: &Destination,
     id: &str,
     wanted: Vec<(Key, Place)>,
@@ -190,6 +213,37 @@ pub(super) async fn read_blocks(
 
     let key = destination.key.clone();
     blocking(move || blocks_in(key.as_ref(), &Pieces::new(pieces), &wanted)).await
+}
+
+/// Downloads all sections of a pack that can be read, without hashing them; `None` if it is gone.
+/// Also returns whether damage has cost some.
+pub async fn read_sections(
+    destination: &Destination,
+    id: &str,
+) -> Result<Option<(Vec<Section>, bool)>> {
+    let index: Option<PackIndex> = destination.get(&index_name(id)).await?;
+    let Some(object) = destination.storage.get(&pack_name(id), None).await? else {
+        return Ok(None);
+    };
+
+    let key = destination.key.clone();
+    blocking(move || {
+        let Some(index) = index else {
+            return Some(scan_sections(key.as_ref(), object));
+        };
+
+        let pieces = Pieces::new(vec![(0, object)]);
+        let found = sections_in(key.as_ref(), &pieces, &places_of(&index.entries));
+        let sections = Vec::from_iter(found.into_iter().flatten());
+        let has_lost_some = sections.len() < index.entries.len();
+        Some((sections, has_lost_some))
+    })
+    .await
+}
+
+fn places_of(entries: &[Entry]) -> Vec<(Key, Place)> {
+    let places = entries.iter().map(|Entry(key, place, _)| (*key, *place));
+    places.collect()
 }
 
 fn merged(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
@@ -212,6 +266,16 @@ fn blocks_in(
     pieces: &Pieces,
     wanted: &[(Key, Place)],
 ) -> Vec<Option<Block>> {
+    let sections = sections_in(secret, pieces, wanted).into_iter();
+    sections.map(|section| section?.verify().ok()).collect()
+}
+
+/// Each is `None` if it cannot be read, or has another CID.
+fn sections_in(
+    secret: Option<&SecretKey>,
+    pieces: &Pieces,
+    wanted: &[(Key, Place)],
+) -> Vec<Option<Section>> {
     let mut reader = None;
     let mut read = |place: Place| {
         let Some(secret) = secret else {
@@ -227,23 +291,23 @@ fn blocks_in(
         Some(section)
     };
 
-    let verified = |(key, place): &(Key, Place)| {
-        let block = block_in(read(*place)?)?;
-        (Key::of(block.cid()) == *key).then_some(block)
+    let section_at = |(key, place): &(Key, Place)| {
+        let bytes = read(*place)?;
+        let mut data = &bytes[..];
+        let cid = cid::read(&mut data).ok()?;
+        (Key::of(&cid) == *key).then(|| Section {
+            cid,
+            data: bytes.slice_ref(data),
+            range: place.range(),
+        })
     };
-    wanted.iter().map(verified).collect()
-}
-
-fn block_in(section: Bytes) -> Option<Block> {
-    let mut data = &section[..];
-    let cid = cid::read(&mut data).ok()?;
-    Block::verify(cid, section.slice_ref(data)).ok()
+    wanted.iter().map(section_at).collect()
 }
 
 impl PackIndex {
     /// Downloads a pack, and returns its index as it should be; `None` if the pack is gone. Without
     /// a `known` index, the blocks behind damage may not be found.
-    pub(crate) async fn of_object(
+    pub async fn of_object(
         destination: &Destination,
         id: &str,
         known: Option<PackIndex>,
@@ -283,7 +347,7 @@ impl PackIndex {
 }
 
 fn intact(key: Option<&SecretKey>, object: Bytes, entries: Vec<Entry>) -> Vec<Entry> {
-    let wanted = Vec::from_iter(entries.iter().map(|Entry(key, place, _)| (*key, *place)));
+    let wanted = places_of(&entries);
     let blocks = blocks_in(key, &Pieces::new(vec![(0, object)]), &wanted);
 
     let found = entries.into_iter().zip(blocks);
@@ -294,6 +358,15 @@ fn intact(key: Option<&SecretKey>, object: Bytes, entries: Vec<Entry>) -> Vec<En
 
 /// The entries of a pack's intact blocks, and whether it has damage.
 fn scan(key: Option<&SecretKey>, object: Bytes) -> (Vec<Entry>, bool) {
+    let (sections, is_cut) = scan_sections(key, object);
+    let count = sections.len();
+    let entries = Vec::from_iter(sections.into_iter().filter_map(entry_of));
+    let is_damaged = is_cut || entries.len() < count;
+    (entries, is_damaged)
+}
+
+/// The sections of a pack up to the first that cannot be read, and whether there is such a one.
+fn scan_sections(key: Option<&SecretKey>, object: Bytes) -> (Vec<Section>, bool) {
     let mut is_damaged = false;
     let car = match key {
         None => object,
@@ -310,21 +383,17 @@ fn scan(key: Option<&SecretKey>, object: Bytes) -> (Vec<Entry>, bool) {
     let mut reader = car::CarReader::new();
     is_damaged |= reader.feed(car).and_then(|()| reader.finish()).is_err();
 
-    let mut entries = Vec::new();
+    let mut sections = Vec::new();
     while let Some(item) = reader.next_item() {
-        let car::Item::Section(section) = item else {
-            continue;
-        };
-        match entry_of(section) {
-            Some(entry) => entries.push(entry),
-            None => is_damaged = true,
+        if let car::Item::Section(section) = item {
+            sections.push(section);
         }
     }
-    (entries, is_damaged)
+    (sections, is_damaged)
 }
 
 /// `None` if the section is damaged.
-fn entry_of(section: car::Section) -> Option<Entry> {
+fn entry_of(section: Section) -> Option<Entry> {
     let Range { start, end } = section.range;
     let place = Place {
         offset: start.try_into().ok()?,
@@ -332,6 +401,5 @@ fn entry_of(section: car::Section) -> Option<Entry> {
     };
 
     let block = section.verify().ok()?;
-    let links = links_of(&block).into_iter().map(|(link, _)| Key::of(&link));
-    Some(Entry(Key::of(block.cid()), place, links.collect()))
+    Some(Entry(Key::of(block.cid()), place, keys_below(&block)))
 }
