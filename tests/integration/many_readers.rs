@@ -93,7 +93,7 @@ fn assert_shared(copies: f64, readers: usize) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn eight_pulls_share_their_source() {
     let rig = Rig::start();
     let readers = rig.admit(8, "leecher", &[]);

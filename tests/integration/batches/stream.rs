@@ -124,7 +124,7 @@ fn an_invalid_entry_of_a_stream_fails_alone() {
 
 /// A master holds 512 waits of one leecher.
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_stream_follows_more_tasks_than_a_master_holds_waits() {
     let cluster = cluster(1);
     let leecher = &cluster.leecher;

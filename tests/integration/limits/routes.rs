@@ -248,7 +248,7 @@ fn master() -> Watched {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn every_route_of_the_api_bears_its_largest_input() {
     let daemon = master();
     // The Pinning Service API needs a token on loopback too.
@@ -353,7 +353,7 @@ fn send_longest_lists(leave: Leave) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn work_on_the_longest_lists_ends_when_the_client_leaves() {
     send_longest_lists(Leave::After(0.5));
 }

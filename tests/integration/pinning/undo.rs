@@ -135,7 +135,7 @@ fn a_dry_run_deletes_nothing() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_removed_spread_version_comes_back() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder_with_undo(folder.path(), &[SMALL]);
@@ -203,7 +203,7 @@ fn a_forgotten_pin_is_named_and_kept_until_the_operator_deletes_it() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn forgotten_pins_are_adopted_by_their_roots_also_if_spread() {
     let folder = tempfile::tempdir().unwrap();
     let env = [SMALL, QUICK_RECLAIM];

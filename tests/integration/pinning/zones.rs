@@ -73,7 +73,7 @@ fn a_pin_in_one_zone_is_reported_until_its_copies_have_moved() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn parts_in_one_zone_are_reported_until_their_copies_have_moved() {
     push_while_a_zone_is_full(18, true);
 }

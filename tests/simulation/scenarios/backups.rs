@@ -35,7 +35,7 @@ async fn fill(world: &World, worker: &Member, chance: &mut Chance) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run slow runs it"]
 fn a_backup_keeps_a_removed_pin_for_an_hour_after_its_last_renewal() {
     let mut plan = Plan::quiet(1, 2, 0);
     for member in &mut plan.members {

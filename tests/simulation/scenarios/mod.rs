@@ -275,7 +275,7 @@ fn five_masters_join_at_once_and_one_of_six_stands_by() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run slow runs it"]
 fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
     scenario(Plan::quiet(1, 3, 0), async |world| {
         let [master, stays, lost, new] = &world.members[..] else {

@@ -117,7 +117,7 @@ fn a_new_key_keeps_the_copies_and_reaches_members_that_were_away() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run slow runs it"]
 fn copies_tasks_and_jobs_continue_under_a_new_key() {
     scenario(private_plan(3, 2), async |world| {
         let mut chance = Chance::new(1);
@@ -157,7 +157,7 @@ fn copies_tasks_and_jobs_continue_under_a_new_key() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run long runs it"]
+#[ignore = "slow; .ci/run slow runs it"]
 fn masters_agree_on_one_key_after_crashes_and_concurrent_commands() {
     scenario(private_plan(3, 1), async |world| {
         let mut chance = Chance::new(1);
