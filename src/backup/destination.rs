@@ -76,7 +76,7 @@ impl Destination {
         let problem = match (documents.iter().any(is_encrypted), &self.key) {
             (true, None) => "is encrypted; pass its key with `--key-file`",
             (true, Some(_)) => "is encrypted with another key",
-            (false, Some(_)) => "is not encrypted; leave out `--key-file`, or name a new place",
+            (false, Some(_)) => "is not encrypted; leave out `--key-file`",
             (false, None) => return None,
         };
         Some(self.refusal(Kind::Denied, problem))

@@ -22,9 +22,11 @@ impl Client {
         }
 
         let summary = StateSummary::read(writer.end_state()?).await;
-        summary.map_err(|error| ClientError::Broken {
+        let summary = summary.map_err(|error| ClientError::Broken {
             reason: format!("the state of the export: {error}"),
-        })
+        })?;
+        writer.note_failed_parts(&summary.failed);
+        Ok(summary)
     }
 
     /// Writes the blocks and pins of an export.

@@ -78,3 +78,26 @@ fn a_damaged_export_is_found_and_no_command_takes_it_for_a_clusters_backups() {
     );
     assert!(stderr_of(verified).contains("export the repo again"));
 }
+
+#[test]
+fn a_refused_import_leaves_no_keys_and_lost_keys_cost_nothing_else() {
+    let folder = tempfile::tempdir().unwrap();
+    let ok = |repo, line: &str| stdout_of(run(folder.path(), repo, line));
+    let fails = |repo, line: &str| stderr_of(run(folder.path(), repo, line));
+    let cid = fill(folder.path());
+    ok("old", "key gen site");
+    ok("old", "files mkdir /theirs");
+    ok("old", "repo export --with-keys monday");
+
+    ok("new", "init");
+    ok("new", "files mkdir /mine");
+    assert!(fails("new", "repo import monday --with-keys").contains("--without-files"));
+    assert_eq!(ok("new", "key list"), "self\n");
+
+    for copy in ["monday/keys.a", "monday/keys.b"] {
+        fs::remove_file(folder.path().join(copy)).unwrap();
+    }
+    let report = fails("new", "repo import monday --with-keys --without-files");
+    assert!(report.contains("skipped key *"), "{report}");
+    assert_eq!(ok("new", &format!("--offline cat {cid}")), "salaries");
+}

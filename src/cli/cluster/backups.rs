@@ -306,6 +306,9 @@ async fn verify(
 
     match (is_intact, verified.incomplete.is_empty()) {
         (true, _) => Ok(()),
+        (false, true) if export.is_some() => Err(Failure::new(
+            "the export has damaged files, but an import would lack nothing; check its disk",
+        )),
         (false, true) => Err(Failure::new(
             "the destination has damaged objects, but every backup can be restored; check its disk",
         )),

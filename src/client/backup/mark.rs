@@ -3,7 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use ipfs_kit_backup::{CLUSTER_MARK, Copies, Destination, EXPORT_MANIFEST, UNFINISHED, copies_of};
+use ipfs_kit_backup::{
+    CLUSTER_MARK, Copies, Destination, EXPORT_MANIFEST, UNFINISHED, copies_of, pack::PACKS,
+};
 use ipfs_kit_base::Kind;
 
 use super::{
@@ -26,11 +28,14 @@ pub async fn open(destination: Destination) -> Result<Destination> {
         return Ok(destination);
     }
 
-    let export = destination.existing(&copies_of(EXPORT_MANIFEST)).await?;
-    let problem = if export.is_empty() {
-        "has no backups; check its name"
-    } else {
+    let entries = destination.storage.list("").await?;
+    let has = |name: &str| entries.contains_key(name);
+    let problem = if copies_of(EXPORT_MANIFEST).iter().any(|copy| has(copy)) {
         "is the export of one node; `ipfs-kit repo import` reads it"
+    } else if has(PACKS) {
+        "has packs, but no manifest; it may be an export that was interrupted or is damaged"
+    } else {
+        "has no backups; check its name"
     };
     Err(destination.refusal(Kind::NotFound, problem).into())
 }

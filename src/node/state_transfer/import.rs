@@ -13,7 +13,9 @@ use ipfs_kit_base::Cid;
 use ipfs_kit_cluster::ClusterError;
 use ipfs_kit_ipfs::content::{
     CONCURRENT_PINS, CidSet, ContentError, Sender, channel_stream,
-    repo_transfer::{ExportFolder, FilesImport, ImportEvent, ImportProgress, KuboFolder, Skipped},
+    repo_transfer::{
+        ExportFolder, FilesImport, ImportEvent, ImportProgress, ImportSource, KuboFolder, Skipped,
+    },
     stream_closed,
 };
 use ipfs_kit_store::{
@@ -138,8 +140,7 @@ impl Importer {
         }
 
         if let Err(error) = Box::pin(self.import_state(&export)).await {
-            self.skip("state", "the rest".into(), error.to_string())
-                .await?;
+            self.skip("state", export.name(), error.to_string()).await?;
         }
         let pinned = Box::pin(self.pin_unowned(stand_ins)).await?;
 
@@ -177,10 +178,7 @@ impl Importer {
             let counts = self.state.counts.with(&item);
             match self.import_item(item).await {
                 Ok(()) => self.state.counts = counts,
-                Err(error) => {
-                    self.skip("state", "an item".into(), error.to_string())
-                        .await?
-                }
+                Err(error) => self.skip("state", export.name(), error.to_string()).await?,
             }
         }
         Ok(())
@@ -246,8 +244,9 @@ impl Importer {
         let imported = ipfs_kit_datasets::import(self.node.registry(), &exported).await?;
         if imported.without_files > 0 {
             self.state.warnings.push(format!(
-                "{} of {} versions have no complete copy yet; import the exports of the other \
-                 members too. In a cluster, then wait until `ipfs-kit cluster status` is ok",
+                "{} of {} versions have no complete copy yet; if the export is a member's, import \
+                 those of the other members too. In a cluster, then wait until `ipfs-kit cluster \
+                 status` is ok",
                 imported.without_files, imported.versions
             ));
         }
@@ -291,13 +290,18 @@ impl Importer {
             if !kept.insert(&root) {
                 continue;
             }
-            match content.pin(&root, PinKind::Recursive, name).await {
-                Ok(_) => pinned += 1,
-                Err(error) => {
-                    self.skip("pin", root.to_string(), error.to_string())
-                        .await?
+            let reason = match content.pin(&root, PinKind::Recursive, name.clone()).await {
+                Ok(_) => {
+                    pinned += 1;
+                    continue;
                 }
-            }
+                Err(ContentError::NotFoundOffline { cid }) => {
+                    let owner = name.unwrap_or_default();
+                    format!("block {cid} of {owner}: not found in the source")
+                }
+                Err(error) => error.to_string(),
+            };
+            self.skip("pin", root.to_string(), reason).await?;
         }
         Ok(pinned)
     }

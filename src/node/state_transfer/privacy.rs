@@ -90,8 +90,9 @@ impl Node {
         }
 
         Ok(Some(
-            "the content is of a private node or network, so this node is private too, and serves no \
-             outsider; to publish all its content, run `ipfs-kit config set cluster.private false`"
+            "the content is of a private node or network, or its source does not tell, so this node \
+             is private too, and serves no outsider; to publish all its content, run `ipfs-kit \
+             config set cluster.private false`"
                 .into(),
         ))
     }

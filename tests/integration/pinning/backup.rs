@@ -183,6 +183,8 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
             && message.contains("1 pin request"),
         "{message}"
     );
+    let report = ends(1, "old", "cluster backups verify tuesday");
+    assert!(report.contains("incomplete: failed to export"), "{report}");
 }
 
 #[test]

@@ -59,7 +59,7 @@ struct ExportOutput {
     blocks: u64,
     /// Size of the blocks in bytes
     bytes: u64,
-    /// Number of pins
+    /// Number of pins, with one for each version, pin request and copy of the cluster
     pins: u64,
     /// CID of the root of the files tree; null when the tree is empty
     files_root: Option<String>,
@@ -75,6 +75,10 @@ struct ExportOutput {
 }
 
 pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
+    if args.dir.to_string_lossy().contains("://") {
+        return Err(Failure::new("invalid destination: expected a folder"));
+    }
+
     let key = args.key_file.as_deref().map(SecretKey::read).transpose()?;
     let node = reach::node(context, Need::Repo).await?;
     let repo = context.repo()?;

@@ -11,9 +11,9 @@ use ipfs_kit_client::ClientError;
 use ipfs_kit_ipfs::content::repo_transfer::{ExportFolder, KuboKeys, Skipped};
 use ipfs_kit_node::state_transfer::{ImportLine, ImportedState, StateCounts};
 use ipfs_kit_server::http::model::moving::{ImportFrom, ImportRequest};
-use ipfs_kit_store::{Keys, Repo};
+use ipfs_kit_store::Repo;
 
-use super::{REMOTE_KEYS_ERROR, totals::totals};
+use super::{REMOTE_KEYS_ERROR, imported_keys::ImportedKeys, totals::totals};
 use crate::cli::{
     Context, Failure, Need, json_help,
     output::{
@@ -125,12 +125,11 @@ pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failu
         return Err(Failure::new(REMOTE_KEYS_ERROR));
     }
 
-    let mut skipped = Vec::new();
-    let keys = if args.with_keys {
-        import_keys(&from, key_file.as_deref(), &repo, &mut skipped).await?
-    } else {
-        Vec::new()
-    };
+    let mut keys = ImportedKeys::new(&repo);
+    if args.with_keys {
+        keys.import(&from, key_file.as_deref()).await?;
+    }
+    let mut skipped = std::mem::take(&mut keys.skipped);
     for item in &skipped {
         report_skipped(item);
     }
@@ -169,6 +168,8 @@ pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failu
         let reason = "the import was interrupted; run it again to continue it".into();
         return Err(ClientError::Broken { reason }.into());
     };
+    let lacks_keys = keys.source_has_none;
+    let keys = keys.keep();
     node.close().await;
 
     let ImportedState {
@@ -181,6 +182,9 @@ pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Failu
              it expires"
                 .into(),
         );
+    }
+    if lacks_keys {
+        warnings.push("the export has no keys; it was made without `--with-keys`".into());
     }
     for warning in &warnings {
         output::write_stderr(&format!("warning: {warning}\n"));
@@ -321,43 +325,4 @@ fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
         )));
     }
     Ok(())
-}
-
-/// Imports the named keys and returns their names.
-async fn import_keys(
-    from: &ImportFrom,
-    key_file: Option<&Path>,
-    repo: &Path,
-    skipped: &mut Vec<Skipped>,
-) -> Result<Vec<String>, Failure> {
-    let keys = match from {
-        // The import reports the keys that it skips.
-        ImportFrom::KuboApi(_) => return Ok(Vec::new()),
-        ImportFrom::KuboFolder(dir) => {
-            let (keys, bad) = KuboKeys::open_stopped(dir)
-                .and_then(|keys| keys.named())
-                .map_err(ClientError::from)?;
-            skipped.extend(bad);
-            keys
-        }
-        ImportFrom::Export(dir) => {
-            let keys = ExportFolder::open(dir, key_file).await?.keys().await?;
-            let named = keys.named.into_iter();
-            named.map(|(name, key)| (name, key.to_vec())).collect()
-        }
-    };
-
-    let ours = Keys::of(repo);
-    let mut names = Vec::new();
-    for (name, key) in keys {
-        match ours.put(&name, &key) {
-            Ok(_) => names.push(name),
-            Err(error) => skipped.push(Skipped {
-                what: Skipped::KEY.into(),
-                name,
-                reason: error.to_string(),
-            }),
-        }
-    }
-    Ok(names)
 }

@@ -3,6 +3,7 @@
 mod export;
 mod gc;
 mod import;
+mod imported_keys;
 mod migrate;
 mod stat;
 mod totals;

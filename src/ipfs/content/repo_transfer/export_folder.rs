@@ -18,7 +18,9 @@ use futures::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use ipfs_kit_backup::{CLUSTER_MARK, Destination, EXPORT_MANIFEST, SecretKey, Storage, copies_of};
+use ipfs_kit_backup::{
+    CLUSTER_MARK, Destination, EXPORT_MANIFEST, SecretKey, Storage, copies_of, pack::PACKS,
+};
 use ipfs_kit_base::{Cid, LinkedBlock, cid, dag::car::Section};
 use ipfs_kit_store::{Pin, PinKind};
 
@@ -178,9 +180,23 @@ impl ExportFolder {
         if !is_loss_reported && count != expected {
             skipped.push(wrong_count("blocks", count, expected));
         }
+        skipped.extend(self.left_out(content));
 
         content.repo().blocks().sync().await?;
         Ok(skipped)
+    }
+
+    /// The blocks that the exported repo had lost, and this one lacks too.
+    fn left_out(&self, content: &Content) -> impl Iterator<Item = Skipped> {
+        let blocks = content.repo().blocks();
+        let is_lacking =
+            |cid: &&String| cid::parse(cid).is_ok_and(|it| blocks.claim(&it).is_none());
+        let lacking = self.format.manifest().left_out.iter().filter(is_lacking);
+        lacking.map(|cid| Skipped {
+            what: "block".into(),
+            name: cid.clone(),
+            reason: "it was damaged or lost when the repo was exported".into(),
+        })
     }
 }
 
@@ -329,6 +345,8 @@ fn no_export(dir: &Path) -> TransferError {
         "it is a Kubo repo; import it with `--from-kubo`".into()
     } else if copies_of(CLUSTER_MARK).iter().any(|copy| has(copy)) {
         "it has a cluster's backups; see `ipfs-kit cluster restore --with-content`".into()
+    } else if has(PACKS) {
+        format!("the export was interrupted, or has lost {EXPORT_MANIFEST}.a and .b")
     } else {
         format!("it has no {EXPORT_MANIFEST}.a; expected a folder created by `repo export`")
     };

@@ -41,20 +41,30 @@ const PIECE_BYTES: usize = 8 << 20;
 const CONCURRENT_PACKS: usize = 2;
 
 /// Writes an export to a temporary folder, which [`ExportWriter::finish`] renames to its target.
+/// A writer that is dropped before that removes the folder.
 pub struct ExportWriter {
     to: PathBuf,
     folder: Folder,
     packs: Packs,
     pins: Pieces,
     state: Pieces,
+    failed_parts: Vec<String>,
     has_keys: bool,
-    /// Marks the export as running, until the threads of `packs` have ended.
+    is_finished: bool,
+    /// Marks the export as running.
     _lock: File,
 }
 
 fn file_error(path: &Path) -> impl Fn(io::Error) -> ContentError + use<> {
     let path = path.to_owned();
     move |e| ContentError::io(path.clone(), e)
+}
+
+fn unusable(dir: &Path, reason: &str) -> ContentError {
+    ContentError::from(TransferError::NotOne {
+        dir: dir.into(),
+        reason: reason.into(),
+    })
 }
 
 impl ExportWriter {
@@ -66,9 +76,11 @@ impl ExportWriter {
     /// As [`ExportWriter::begin`]; the key encrypts every file.
     #[doc(hidden)]
     pub fn begin_with(to: &Path, key: Option<SecretKey>) -> Result<ExportWriter, ContentError> {
-        let name = to.file_name().ok_or_else(|| TransferError::NotOne {
-            dir: to.into(),
-            reason: "the path does not end in a folder name; choose a new folder".into(),
+        let name = to.file_name().ok_or_else(|| {
+            unusable(
+                to,
+                "the path does not end in a folder name; choose a new folder",
+            )
         })?;
         remove_empty_target(to)?;
 
@@ -86,7 +98,9 @@ impl ExportWriter {
             packs: Packs::default(),
             pins: Pieces::new(PINS),
             state: Pieces::new(STATE),
+            failed_parts: Vec::new(),
             has_keys: false,
+            is_finished: false,
         })
     }
 
@@ -123,6 +137,12 @@ impl ExportWriter {
         Ok(read_state(destination, self.state.count))
     }
 
+    /// Records why the state lacks parts, for later checks.
+    #[doc(hidden)]
+    pub fn note_failed_parts(&mut self, reasons: &[String]) {
+        self.failed_parts.extend_from_slice(reasons);
+    }
+
     /// Adds the identity and the named keys of the repo in `repo`; returns the names.
     pub fn keys(&mut self, repo: &Path) -> Result<Vec<String>, ContentError> {
         let keys = ExportedKeys::of_repo(repo)?;
@@ -147,6 +167,7 @@ impl ExportWriter {
                 left_out: done.left_out.clone(),
             },
             lacking_blocks: done.damaged + done.unfetched,
+            failed_parts: mem::take(&mut self.failed_parts),
             packs: self.packs.finish(&self.folder)?,
             pin_pieces: self.pins.count,
             state_pieces: self.state.count,
@@ -155,10 +176,24 @@ impl ExportWriter {
         self.folder.write_twice(EXPORT_MANIFEST, &contents)?;
 
         fs::rename(&self.folder.path, &self.to).map_err(file_error(&self.to))?;
+        self.is_finished = true;
+
         let parent = self.to.parent().filter(|parent| *parent != Path::new(""));
         let parent = parent.unwrap_or(Path::new("."));
         sync_dir(parent).map_err(file_error(parent))?;
         Ok(contents.manifest)
+    }
+}
+
+impl Drop for ExportWriter {
+    fn drop(&mut self) {
+        for abandoned in self.packs.writing.drain(..) {
+            let _ = abandoned.join();
+        }
+        if !self.is_finished {
+            // The next export removes what this leaves.
+            let _ = fs::remove_dir_all(&self.folder.path);
+        }
     }
 }
 
@@ -257,14 +292,6 @@ impl Packs {
     }
 }
 
-impl Drop for Packs {
-    fn drop(&mut self) {
-        for abandoned in self.writing.drain(..) {
-            let _ = abandoned.join();
-        }
-    }
-}
-
 /// Bytes that are written as numbered documents. A piece ends where an append does.
 struct Pieces {
     part: &'static str,
@@ -319,12 +346,16 @@ fn remove_empty_target(to: &Path) -> Result<(), ContentError> {
     };
     match error.kind() {
         io::ErrorKind::NotFound => Ok(()),
-        io::ErrorKind::DirectoryNotEmpty
-        | io::ErrorKind::NotADirectory
-        | io::ErrorKind::ResourceBusy => Err(ContentError::Exists {
-            path: to.into(),
-            found: "not an empty folder that can be replaced",
-        }),
+        io::ErrorKind::ResourceBusy => Err(unusable(
+            to,
+            "it is a mount point; name a new folder inside it",
+        )),
+        io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::NotADirectory => {
+            Err(ContentError::Exists {
+                path: to.into(),
+                found: "not an empty folder that can be replaced",
+            })
+        }
         _ => Err(ContentError::io(to, error)),
     }
 }
@@ -334,10 +365,7 @@ fn remove_empty_target(to: &Path) -> Result<(), ContentError> {
 fn lock(partial: &Path) -> Result<File, ContentError> {
     let folder = File::open(partial).map_err(file_error(partial))?;
     if flock(&folder, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
-        return Err(ContentError::Exists {
-            path: partial.into(),
-            found: "being written by another export",
-        });
+        return Err(unusable(partial, "another export is writing to it"));
     }
     Ok(folder)
 }

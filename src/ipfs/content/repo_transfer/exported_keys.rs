@@ -34,6 +34,10 @@ impl ExportedKeys {
         Ok(ExportedKeys { identity, named })
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.identity.is_none() && self.named.is_empty()
+    }
+
     /// The node's own key.
     pub fn identity(&self) -> Result<Option<Keypair>, ContentError> {
         let key = self

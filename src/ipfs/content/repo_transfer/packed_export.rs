@@ -1,7 +1,11 @@
 //! [`PackedExport`] reads and checks an export, which is the backup of one node: its blocks are in
 //! packs, and documents have the rest. `docs/reference/repo-export.md` has the format.
 
-use std::{collections::HashSet, io, mem};
+use std::{
+    collections::HashSet,
+    io, mem,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use bytes::Bytes;
 use futures::{
@@ -43,6 +47,8 @@ pub(super) struct Contents {
     pub manifest: Manifest,
     /// The number of blocks that the repo should have had, and could not export.
     pub lacking_blocks: u64,
+    /// Why the state lacks parts.
+    pub failed_parts: Vec<String>,
     pub packs: Vec<String>,
     pub pin_pieces: u32,
     pub state_pieces: u32,
@@ -104,21 +110,29 @@ impl PackedExport {
         &self,
         on_pack: &(dyn Fn(&PackIndex) + Sync),
     ) -> Result<Losses, ContentError> {
+        let intact_blocks = AtomicU64::new(0);
+        let count = |pack: &PackIndex| {
+            intact_blocks.fetch_add(pack.entries.len() as u64, Ordering::Relaxed);
+            on_pack(pack);
+        };
         let load = Load {
             destination: &self.destination,
             depth: Depth::Data,
             may_write: false,
-            on_pack,
+            on_pack: &count,
         };
         let (mut index, mut faults) = load.run().await.map_err(TransferError::from)?;
         faults.extend(self.packs_without_trace(&index, &faults));
 
         let mut losses = Losses::default();
         losses.damaged.extend(faults.iter().map(Fault::describe));
+        losses
+            .incomplete
+            .extend_from_slice(&self.contents.failed_parts);
         self.check_documents(&mut losses).await?;
 
         // An index knows a block by one codec, and a repo by any. So it is asked only after a loss.
-        let has_lost_blocks = faults.iter().any(|it| it.kind != FaultKind::Unindexed);
+        let has_lost_blocks = intact_blocks.into_inner() < self.contents.manifest.blocks;
         if has_lost_blocks || self.contents.lacking_blocks > 0 {
             let roots = self.incomplete_roots(&mut index).await?;
             let others = roots.is_empty().then(|| "blocks that no pin needs".into());

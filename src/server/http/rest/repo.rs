@@ -2,10 +2,11 @@
 //!
 //! Private keys are never sent: the command line reads them from the repo's folder.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc};
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::StreamExt;
+use rustix::fs::{Access, access};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -102,13 +103,13 @@ pub async fn import(
 
     let lines = match from {
         ImportFrom::Export(dir) => {
-            let key_file = key_file.map(absolute).transpose()?;
-            let export = ExportFolder::open(&absolute(dir)?, key_file.as_deref()).await?;
+            let key_file = key_file.map(readable).transpose()?;
+            let export = ExportFolder::open(&readable(dir)?, key_file.as_deref()).await?;
             node.import_export(export.keys_taken(keys_taken), files)
                 .await?
         }
         ImportFrom::KuboFolder(dir) => {
-            let kubo = KuboFolder::open(&absolute(dir)?, node.repo().scratch()?).await?;
+            let kubo = KuboFolder::open(&readable(dir)?, node.repo().scratch()?).await?;
             node.import_kubo_folder(kubo.keys_taken(keys_taken), files)
                 .await?
         }
@@ -135,12 +136,15 @@ pub async fn import(
     reply::lines(params.trailers, lines).await
 }
 
-fn absolute(dir: PathBuf) -> Result<PathBuf, HttpError> {
-    if dir.is_absolute() {
-        return Ok(dir);
-    }
-    Err(HttpError::invalid(format!(
-        "{}: use an absolute path on the node's machine",
-        dir.display()
-    )))
+/// Refuses a path that the caller may have meant for its own folder or account.
+fn readable(path: PathBuf) -> Result<PathBuf, HttpError> {
+    let is_denied = |error| io::Error::from(error).kind() == io::ErrorKind::PermissionDenied;
+    let remedy = if !path.is_absolute() {
+        "use an absolute path on the node's machine"
+    } else if access(&path, Access::READ_OK).is_err_and(is_denied) {
+        "the node reads it itself, and its account may not; give it to that account with `chown -R`"
+    } else {
+        return Ok(path);
+    };
+    Err(HttpError::invalid(format!("{}: {remedy}", path.display())))
 }

@@ -151,6 +151,17 @@ async fn a_check_names_the_pins_that_an_import_of_a_damaged_pack_skips() {
 }
 
 #[tokio::test]
+async fn damage_beside_the_blocks_of_a_pack_is_no_loss() {
+    let case = Case::new(false).await;
+    let path = case.folder().join(case.pack());
+    fs::write(&path, [fs::read(&path).unwrap(), b"junk".into()].concat()).unwrap();
+
+    let losses = case.check().await;
+    assert!(losses.damaged.len() == 1 && losses.incomplete.is_empty());
+    assert_eq!(case.import().await, (pins(&case.from), vec![]));
+}
+
+#[tokio::test]
 async fn the_loss_of_both_copies_is_reported() {
     let case = Case::new(false).await;
     let lose = |name: &str| {

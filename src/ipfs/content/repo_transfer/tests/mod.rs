@@ -186,6 +186,7 @@ fn an_export_replaces_only_an_empty_folder() {
     let refused = ExportWriter::begin(&empty).err().unwrap().to_string();
     assert!(refused.contains("another export"), "{refused}");
     drop(first);
+    assert!(!dir.path().join("empty.partial").exists());
     ExportWriter::begin(&empty).unwrap();
 }
 
@@ -206,7 +207,7 @@ async fn only_an_interrupted_export_is_removed() {
     assert!(refused.contains("not an interrupted export"), "{refused}");
 
     fs::remove_file(partial.join("notes-1.a")).unwrap();
-    ExportWriter::begin(&out).unwrap();
+    let _writer = ExportWriter::begin(&out).unwrap();
     assert_eq!(fs::read_dir(&partial).unwrap().count(), 0);
 }
 
@@ -691,8 +692,9 @@ async fn damaged_blocks_are_listed_and_others_exported() {
     let to = content(&dir.path().join("to"));
     let folder = opened(&dir.path().join("out")).await;
     let (moved, left) = import(&to, folder, FilesImport::AsRoot).await.unwrap();
-    assert_eq!((moved.pins_brought, left.len()), (2, 1));
-    assert!(left[0].contains(&victim.to_string()));
+    assert_eq!((moved.pins_brought, left.len()), (2, 2));
+    assert!(left[0].starts_with(&format!("block {victim}: it was damaged")));
+    assert!(left[1].starts_with(&format!("pin {victim}")));
 }
 
 #[tokio::test]
