@@ -74,7 +74,7 @@ async fn stream(client: &Client, direct: bool, size: usize) -> Result<(), Fail> 
 async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
     let request = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
     let order = serde_json::from_value(request)?;
-    let mut task = client.submit(routes::TASKS_SUBMIT, &order).await?;
+    let mut task = client.post(routes::TASKS_SUBMIT, &order).await?;
     if task.outcome_index.is_none() {
         task = client.task_wait(&task.id).await?;
     }

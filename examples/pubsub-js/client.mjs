@@ -107,7 +107,7 @@ export async function connect (address, tokenText) {
   async function run ({ kind, input, params = {}, lifeMs = 3_600_000, onProgress = () => {} }) {
     const sorted = Object.entries(params).sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b)))
 
-    // The time in the nonce makes the task transient, so that a flow of tasks never fills the cluster.
+    // The time in the nonce lets a full cluster drop the record early, so that a flow of tasks never fills it.
     const nonce = randomBytes(16)
     nonce.writeBigUInt64BE(BigInt(Date.now()))
     const spec = {

@@ -342,7 +342,7 @@ func main() {
 		}
 	}
 
-	// The time in the nonce makes the task transient, so that a flow of tasks never fills the cluster.
+	// The time in the nonce lets a full cluster drop the record early, so that a flow of tasks never fills it.
 	nonce := append(binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixMilli())), random(8)...)
 	spec := taskSpec{
 		Cluster: admits.Cluster, Author: []byte(self.ID()), Nonce: nonce, Kind: *kind, Params: with.encode(),

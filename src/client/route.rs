@@ -149,16 +149,6 @@ impl Client {
     ) -> Result<R::Value, ClientError> {
         R::read(self.send(route.request().json(body)).await?).await
     }
-
-    /// As [`Client::post`] for a route that submits tasks, which are then transient.
-    pub async fn submit<B: Serialize, R: ReadReply>(
-        &self,
-        route: Route<Json<B>, R>,
-        body: &B,
-    ) -> Result<R::Value, ClientError> {
-        let request = route.request().with("transient", true).json(body);
-        R::read(self.send(request).await?).await
-    }
 }
 
 #[cfg(test)]

@@ -17,9 +17,10 @@ use ipfs_kit_base::{
     time,
 };
 use ipfs_kit_cluster::{
-    ClusterError, MemberStatus, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
+    ClusterError, MemberStatus, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState, Via,
+    link::REQUEST_TIMEOUT,
     model::{
-        MemberState, SignedSpec, SpecError,
+        MemberState, SpecError,
         handlers::{BYTES, OTHER_VERSION},
         spec::{BULK, IN_JOB, MAX_LIFE_MS, NEAR},
         view::ShownState,
@@ -27,6 +28,7 @@ use ipfs_kit_cluster::{
     state::MAX_ATTEMPTS,
 };
 use ipfs_kit_member::Cluster;
+use ipfs_kit_member::batches::{NewTask, OrderOptions};
 use ipfs_kit_store::pins::HoldGuard;
 
 use super::{
@@ -120,7 +122,7 @@ struct ForegroundSubmission<'a> {
     lifetime: Duration,
     /// The spec of an attempt that got no response. The leader may have accepted it, so the next
     /// attempt sends the same spec, which has the same task ID.
-    unanswered: Option<Box<SignedSpec>>,
+    unanswered: Option<Box<TaskSpec>>,
 }
 
 /// The result of one attempt to submit a task.
@@ -505,7 +507,7 @@ impl<'a> Executor<'a> {
             not_after_ms: created_ms + life_ms,
             priority: self.run.job.priority,
         };
-        spec.transient(created_ms)
+        spec.created_at(created_ms)
     }
 
     /// Submits a task, and retries while the cluster is busy or unreachable.
@@ -558,25 +560,27 @@ impl<'a> Executor<'a> {
     ) -> Result<Attempt, ClusterError> {
         let cluster = self.run.jobs.cluster()?;
         let was_unanswered = task.unanswered.is_some();
-        let signed = match task.unanswered.take() {
-            Some(signed) => *signed,
+        let spec = match task.unanswered.take() {
+            Some(spec) => *spec,
             None => {
-                cluster
-                    .sign_task(
-                        self.run.job.priority,
-                        self.kind(),
-                        Some(task.input),
-                        task.params.clone(),
-                        task.lifetime,
-                    )
-                    .await?
+                let new = NewTask {
+                    kind: self.kind().into(),
+                    input: Some(task.input),
+                    params: task.params.clone(),
+                    priority: self.run.job.priority,
+                };
+                cluster.spec(new, task.lifetime).await?
             }
         };
 
         // Recorded first, so that the task is cancelled if the job is dropped during the call.
-        let id = signed.spec.id();
+        let id = spec.id();
         self.unfinished.lock().insert(id);
-        let Err(error) = cluster.offer_task(&signed).await else {
+        let options = OrderOptions {
+            waits_for_room: false,
+            ..OrderOptions::new(Via::Direct, REQUEST_TIMEOUT)
+        };
+        let Err(error) = cluster.submit_spec(spec.clone(), options).await else {
             return Ok(Attempt::Accepted(id));
         };
 
@@ -586,7 +590,7 @@ impl<'a> Executor<'a> {
             ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }
         );
         if is_unanswered || (is_busy && was_unanswered) {
-            task.unanswered = Some(Box::new(signed));
+            task.unanswered = Some(Box::new(spec));
         } else {
             self.unfinished.lock().remove(&id);
             // The spec has expired, or is from before a new key of the cluster.

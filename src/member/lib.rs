@@ -16,7 +16,6 @@ mod service;
 mod tests;
 
 use std::{
-    collections::{HashMap, VecDeque},
     path::Path,
     sync::{
         Arc,
@@ -31,7 +30,7 @@ use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 use ipfs_kit_base::{Multiaddr, Role, Tasks};
 use ipfs_kit_cluster::{
     BoxFuture, ClusterError, ClusterId, ClusterOptions, ClusterStatus, DataPlane, Membership,
-    TaskId, Timing, Token,
+    Timing, Token,
     link::{
         self, Link, REQUEST_TIMEOUT,
         ask::{Answered, Ask},
@@ -48,7 +47,6 @@ use ipfs_kit_cluster::{
     raft,
 };
 use ipfs_kit_net::Privacy;
-use ipfs_kit_tasks::publisher::Publication;
 
 use self::service::Services;
 pub use self::{
@@ -60,9 +58,6 @@ pub use self::{
     health::alert_events::AlertEvent,
 };
 
-/// The maximum number of published specs kept for [`Cluster::wait_outcome`], which republishes
-/// them.
-const MAX_PUBLISHED: usize = 4_096;
 /// How long a joining node searches for masters.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The advice in the errors of a node that has lost its membership.
@@ -93,29 +88,8 @@ struct Inner {
     /// join.
     has_left: AtomicBool,
     role: watch::Sender<Option<Role>>,
-    published: Mutex<Published>,
     /// The sizes of new pins are not measured until this time, in milliseconds since boot.
     measures_paused_until: AtomicU64,
-}
-
-/// The specs that this node has published most recently.
-#[derive(Default)]
-struct Published {
-    specs: HashMap<TaskId, Publication>,
-    order: VecDeque<TaskId>,
-}
-
-impl Published {
-    fn insert(&mut self, id: TaskId, spec: Publication) {
-        if self.specs.insert(id, spec).is_none() {
-            self.order.push_back(id);
-        }
-        if self.order.len() > MAX_PUBLISHED
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.specs.remove(&oldest);
-        }
-    }
 }
 
 impl Cluster {
@@ -176,7 +150,6 @@ impl Cluster {
                 is_switching_key: AtomicBool::new(false),
                 has_left: AtomicBool::new(false),
                 role: watch::Sender::new(None),
-                published: Mutex::default(),
                 measures_paused_until: AtomicU64::new(0),
             }),
         };

@@ -1,286 +1,149 @@
 //! Submits this member's specs by RPC, many in one call when they queue up.
-//!
-//! A batch is sent once, to one master. A task that the batch does not settle is resubmitted
-//! individually by [`submit`], whose calls masters of all releases support. That is safe because
-//! equal specs have the same task id.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use tokio::{sync::oneshot, time::timeout};
+use tokio::time::Instant;
 
-use ipfs_kit_base::{Kind, PeerId, time};
+use ipfs_kit_base::time;
 use ipfs_kit_cluster::{
     link::{
         Link, REQUEST_TIMEOUT, RpcRequest, RpcResponse,
         batch_messages::{BatchRequest, BatchResponse, TaskAnswer},
-        rpc::PROTOCOL,
+        unexpected,
     },
-    model::{
-        ClusterError, Receipt, TaskId, TaskRecord, TaskSpec,
-        batch::{self, Item},
-        cluster_error::WireError,
-        progress::Progress,
-    },
+    model::{ClusterError, TaskSpec},
 };
 
 use super::{
     Submitter,
-    coalesce::{Batches, Items},
-    submit,
+    board::News,
+    coalesce::{Batches, Outgoing},
+    submit::call_master,
 };
 
 /// How long submissions are collected for the next call, under load.
 pub(super) const LINGER_DELAY: Duration = Duration::from_millis(1);
 
-/// The submission of one task.
-#[derive(Clone)]
-pub struct Call {
-    pub task: TaskId,
-    pub spec: Arc<TaskSpec>,
+/// How a spec is sent to a master.
+#[derive(Clone, Copy)]
+pub(super) struct Call {
     /// How long to wait for the task's end; `None` asks for the receipt of its acceptance.
     pub wait_ms: Option<u32>,
+    /// When the search for a leader ends.
+    pub deadline: Instant,
 }
 
-/// The result of a batch call for one task.
-pub(super) enum Answer {
-    Receipt(Box<Receipt>),
-    Progress(Box<Progress>),
-    Refused(WireError),
-    /// Nothing was sent, since the master is not known to take batches.
-    Unsupported,
-}
-
-/// A queued call.
-pub struct Ticket {
-    call: Call,
-    answer: oneshot::Receiver<Answer>,
-}
-
-/// Queues calls for the next batch.
-pub fn enqueue(author: &Submitter, calls: Vec<Call>) -> Vec<Ticket> {
-    let answers = author.calls.push(calls.iter().cloned());
-    calls
-        .into_iter()
-        .zip(answers)
-        .map(|(call, answer)| Ticket { call, answer })
-        .collect()
-}
-
-impl Ticket {
-    /// The verified receipt of the task's acceptance.
-    pub async fn receipt(
-        self,
-        author: &Arc<Submitter>,
-        limit: Duration,
-    ) -> Result<Receipt, ClusterError> {
-        let started = time::timer_now();
-        match timeout(limit / 2, self.answer).await {
-            Ok(Ok(Answer::Receipt(receipt))) => Ok(*receipt),
-            Ok(Ok(Answer::Refused(error))) => Err(error.into()),
-            _ => {
-                Box::pin(send_alone(
-                    author,
-                    &self.call.spec,
-                    limit.saturating_sub(started.elapsed()),
-                ))
-                .await
-            }
-        }
-    }
-
-    /// The task's record at its end, or as it is after the time to wait.
-    pub async fn record(
-        self,
-        author: &Arc<Submitter>,
-        limit: Duration,
-    ) -> Result<TaskRecord, ClusterError> {
-        let Call {
-            task,
-            spec,
-            wait_ms,
-        } = self.call;
-        let wait_ms = wait_ms.unwrap_or(0);
-        let wait = Duration::from_millis(wait_ms.into());
-        let started = time::timer_now();
-
-        match timeout(limit / 2 + wait, self.answer).await {
-            Ok(Ok(Answer::Progress(progress))) => {
-                return Ok(progress.into_record(task, Arc::unwrap_or_clone(spec)));
-            }
-            Ok(Ok(Answer::Refused(error))) => return Err(error.into()),
-            Ok(Ok(Answer::Unsupported)) => {
-                let request = RpcRequest::Run {
-                    spec: Box::new(TaskSpec::clone(&spec)),
-                    wait_ms,
-                };
-                if let Some(RpcResponse::Task(Some(record))) =
-                    Box::pin(author.link.try_pipelined(request, limit)).await
-                {
-                    return Ok(*record);
-                }
-            }
-            _ => {}
-        }
-
-        let remaining = limit.saturating_sub(started.elapsed()).max(limit / 2);
-        Box::pin(send_alone(author, &spec, remaining)).await?;
-
-        // The result is ignored, because the record shows whether the task has ended.
-        let _ = Box::pin(submit::outcome(author, task, None, wait)).await;
-        let _permit = timeout(limit, author.inquiries.acquire()).await;
-        Box::pin(submit::record(&author.link, task, limit)).await
+/// Queues specs for the next call. Each gets one piece of news, unless the membership ends.
+pub(super) fn enqueue(author: &Submitter, specs: Vec<Outgoing<Call>>) {
+    for rejected in author.calls.push(specs) {
+        rejected.address.send(News::Failed(ClusterError::Busy {
+            what: "this node is submitting too many tasks",
+        }));
     }
 }
 
-/// Signs a spec and submits it outside a batch.
-async fn send_alone(
-    author: &Arc<Submitter>,
-    spec: &TaskSpec,
-    limit: Duration,
-) -> Result<Receipt, ClusterError> {
-    let signed = spec
-        .clone()
-        .sign(author.link.certificate(), author.link.repo.keypair())?;
-    Ok(submit::send(author, signed, limit).await?.accepted)
-}
-
-/// Sends queued calls until the membership ends.
-pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Call, Answer>) {
-    while let Some(due) = queue.next().await {
-        let Some(master) = master_for_batches(&author.link) else {
-            for (_, answer) in due {
-                let _ = answer.send(Answer::Unsupported);
-            }
-            continue;
-        };
-
-        let mut by_wait: BTreeMap<Option<u32>, Items<Call, Answer>> = BTreeMap::new();
-        for (call, answer) in due {
-            by_wait
-                .entry(call.wait_ms)
-                .or_default()
-                .push((call, answer));
-        }
-
-        for (wait_ms, calls) in by_wait {
-            for calls in batch::divide(calls, |(call, _)| call.spec.max_bytes()) {
-                author.link.tasks.spawn(
-                    "batch of tasks",
-                    send(author.link.clone(), master, calls, wait_ms),
-                );
-            }
+/// Sends queued specs until the membership ends.
+pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Call>) {
+    while let Some(batches) = queue.next(|call| call.wait_ms).await {
+        for batch in batches {
+            let sending = send(author.clone(), batch);
+            author.link.tasks.spawn("batch of tasks", sending);
         }
     }
 }
 
-/// The master to send batches to, if it supports them. A master of an earlier release would close
-/// the stream of pipelined calls at the first batch.
-fn master_for_batches(link: &Link) -> Option<PeerId> {
-    if link.master.is_some() {
-        return Some(link.peer);
-    }
-    link.candidates(None)
-        .first()
-        .copied()
-        .filter(|master| link.net.peers().speaks(master, PROTOCOL))
-}
+/// Sends one batch. The master responds when the first task ends, so this asks again for the rest.
+async fn send(author: Arc<Submitter>, mut batch: Vec<Outgoing<Call>>) {
+    let began = time::timer_now();
+    let wait_ms = batch[0].way.wait_ms;
+    let deadline = batch.iter().map(|it| it.way.deadline).min();
 
-/// Sends one batch. The master responds when the first task ends, so this polls again for the rest.
-async fn send(
-    link: Arc<Link>,
-    master: PeerId,
-    mut calls: Items<Call, Answer>,
-    wait_ms: Option<u32>,
-) {
-    let deadline = time::timer_now() + Duration::from_millis(wait_ms.unwrap_or(0).into());
-    let specs = calls
-        .iter()
-        .map(|(call, _)| TaskSpec::clone(&call.spec))
-        .collect();
+    let specs = batch.iter().map(|it| TaskSpec::clone(&it.spec)).collect();
     let mut request = match wait_ms {
         Some(wait_ms) => BatchRequest::Run { specs, wait_ms },
         None => BatchRequest::Submit(specs),
     };
+    let mut limit = deadline.unwrap_or(began).saturating_duration_since(began);
+    let mut failure: fn(ClusterError) -> News = News::Failed;
 
-    loop {
-        let pending_before = calls.len();
-        let Some(response) = call_master(&link, master, request).await else {
-            return;
-        };
-
-        calls = deliver(&link, calls, response);
-        if calls.is_empty() || calls.len() == pending_before || wait_ms.is_none() {
+    let error = loop {
+        let before = batch.len();
+        let response = call(&author.link, request, limit).await;
+        if let Err(error) = response.and_then(|response| deliver(&author, &mut batch, response)) {
+            break error;
+        }
+        if batch.is_empty() {
             return;
         }
 
-        let remaining = deadline.saturating_duration_since(time::timer_now());
-        let tasks = calls.iter().map(|(call, _)| call.task).collect();
+        failure = News::Interrupted;
+        let Some(wait_ms) = wait_ms.filter(|_| batch.len() < before) else {
+            break ClusterError::NoLeader {
+                reason: "the master that has answered does not know the task yet".into(),
+            };
+        };
+        let remaining = Duration::from_millis(wait_ms.into()).saturating_sub(began.elapsed());
         request = BatchRequest::Wait {
-            tasks,
+            tasks: batch.iter().map(|it| it.task).collect(),
             wait_ms: remaining.as_millis() as u32,
         };
-    }
-}
-
-/// Sends a batch request; `None` if the call fails or the response does not cover every task.
-async fn call_master(link: &Link, master: PeerId, request: BatchRequest) -> Option<BatchResponse> {
-    let count = request.count();
-    let limit = REQUEST_TIMEOUT + Duration::from_millis(request.wait_ms().unwrap_or(0).into());
-    let response = match link.master {
-        Some(_) => link
-            .call_any_master(RpcRequest::Batch(request), limit)
-            .await
-            .ok()?,
-        None => {
-            link.try_pipelined_at(master, RpcRequest::Batch(request), limit)
-                .await?
-        }
+        limit = REQUEST_TIMEOUT;
     };
 
-    match response {
-        RpcResponse::Batch(response) if response.tasks.len() == count => Some(response),
-        _ => None,
+    for outgoing in batch {
+        outgoing.address.send(failure(duplicate(&error)));
     }
 }
 
-/// Answers the callers whose tasks are settled; returns the calls whose tasks are still running.
+/// The same error for each task of a call: with its kind and its message, if not its variant.
+fn duplicate(error: &ClusterError) -> ClusterError {
+    match error {
+        ClusterError::NoLeader { reason } => ClusterError::NoLeader {
+            reason: reason.clone(),
+        },
+        ClusterError::Timeout { what, limit } => ClusterError::Timeout {
+            what: what.clone(),
+            limit: *limit,
+        },
+        other => other.to_wire().into(),
+    }
+}
+
+/// Sends a request, whose response covers each of its tasks.
+async fn call(
+    link: &Arc<Link>,
+    request: BatchRequest,
+    limit: Duration,
+) -> Result<BatchResponse, ClusterError> {
+    let count = request.count();
+    let wait = Duration::from_millis(request.wait_ms().unwrap_or(0).into());
+    match call_master(link, RpcRequest::Batch(request), limit.saturating_add(wait)).await? {
+        RpcResponse::Batch(response) if response.tasks.len() == count => Ok(response),
+        _ => Err(unexpected(link.peer)),
+    }
+}
+
+/// Passes on the answers, and leaves those tasks in `batch` that are still running.
 fn deliver(
-    link: &Link,
-    calls: Items<Call, Answer>,
+    Submitter { link, board, .. }: &Submitter,
+    batch: &mut Vec<Outgoing<Call>>,
     response: BatchResponse,
-) -> Items<Call, Answer> {
-    let receipts = response
-        .receipts
-        .and_then(|batch| batch.into_receipts(&link.cluster, link.clock.now_ms()).ok());
-    let mut receipts = receipts.into_iter().flatten();
+) -> Result<(), ClusterError> {
+    let receipts = match response.receipts {
+        Some(signed) => signed.into_receipts(&link.cluster, link.clock.now_ms())?,
+        None => Vec::new(),
+    };
+    let mut accepted = receipts.iter().map(|receipt| receipt.body().task());
 
-    let mut waiting = Vec::new();
-    for ((call, caller), answer) in calls.into_iter().zip(response.tasks) {
-        let answer = match answer {
-            TaskAnswer::Progress(progress) => Answer::Progress(progress),
-            TaskAnswer::Error(error) if is_final(link, &error) => Answer::Refused(error),
-            TaskAnswer::Error(_) => continue,
-            TaskAnswer::Accepted => match receipts
-                .next()
-                .filter(|receipt| receipt.body.task() == call.task)
-            {
-                Some(receipt) => Answer::Receipt(Box::new(receipt)),
-                None => {
-                    waiting.push((call, caller));
-                    continue;
-                }
-            },
-        };
-        let _ = caller.send(answer);
-    }
-    waiting
-}
-
-/// Whether an error ends the submission. Workers and leechers wait for capacity.
-fn is_final(link: &Link, error: &WireError) -> bool {
-    match error.kind {
-        Kind::Invalid | Kind::Denied | Kind::Conflict => true,
-        Kind::Busy => link.master.is_some(),
-        _ => false,
-    }
+    let mut answers = response.tasks.into_iter();
+    batch.retain(|outgoing| {
+        match answers.next() {
+            Some(TaskAnswer::Progress(it)) => outgoing.address.send(News::Progress(it)),
+            Some(TaskAnswer::Error(it)) => outgoing.address.send(News::Failed(it.into())),
+            _ => return accepted.next() != Some(outgoing.task),
+        }
+        false
+    });
+    board.post(receipts);
+    Ok(())
 }

@@ -1,15 +1,15 @@
-//! Answers the calls of members about many tasks at once. Each task is accepted or refused on its
-//! own.
+//! Answers the calls of members that submit tasks or wait for them. Each task is accepted or refused
+//! on its own.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::timeout_at;
 
-use ipfs_kit_base::time;
+use ipfs_kit_base::{Kind, Role, time};
 use ipfs_kit_cluster::{
     link::{
-        LOG_TIMEOUT, Response, RpcResponse,
+        REQUEST_TIMEOUT, Response, RpcRequest, RpcResponse,
         batch_messages::{BatchRequest, BatchResponse, TaskAnswer},
         server::MAX_WAIT_MS,
     },
@@ -17,30 +17,27 @@ use ipfs_kit_cluster::{
         Certificate, ClusterError, ReceiptBody, TaskId, TaskSpec,
         batch::{self, Batch},
         progress::Progress,
-        refused, storage,
+        refused,
+        spec::check_author,
+        storage,
     },
-    state::{Command, Reply},
 };
 
-use super::{TaskServer, leader::LeaderMsg, server::check_own, signals::Subscription};
-
-/// A task's submission in the Raft log.
-struct Acceptance {
-    index: u64,
-    /// False if the same spec had been submitted before.
-    is_new: bool,
-}
+use super::{TaskServer, leader::Acceptance, signals::Subscription};
 
 type Verdict = Result<Acceptance, ClusterError>;
 
 /// Handles a batch request of the member `from`.
 pub async fn answer(server: &TaskServer, from: &Certificate, request: BatchRequest) -> Response {
     batch::check_count(request.count())?;
+    if !*server.raft.watch_leads().borrow() {
+        return forward(server, from, request).await;
+    }
 
     let response = match request {
-        BatchRequest::Submit(specs) => submit(server, from, &specs).await?,
+        BatchRequest::Submit(specs) => submit(server, from, specs).await?,
         BatchRequest::Run { specs, wait_ms } => BatchResponse {
-            tasks: run(server, from, &specs, wait_ms).await?,
+            tasks: run(server, from, specs, wait_ms).await?,
             receipts: None,
         },
         BatchRequest::Wait { tasks, wait_ms } => BatchResponse {
@@ -53,38 +50,66 @@ pub async fn answer(server: &TaskServer, from: &Certificate, request: BatchReque
     Ok(RpcResponse::Batch(response))
 }
 
+/// Passes a request on to the leader, which its caller may be unable to reach. A request that the
+/// leader has to judge by its caller is redirected instead.
+async fn forward(server: &TaskServer, from: &Certificate, request: BatchRequest) -> Response {
+    let link = &server.link;
+    let is_allowed = |spec: &TaskSpec| check_caller(from, spec).is_ok();
+    let may_forward = match &request {
+        BatchRequest::Submit(specs) | BatchRequest::Run { specs, .. } => {
+            specs.iter().all(is_allowed)
+                && matches!(server.raft.state().are_tasks_paused(), Ok(false))
+        }
+        BatchRequest::Wait { .. } => true,
+    };
+    let Some(leader) = link.leader().filter(|it| may_forward && *it != link.peer) else {
+        return Ok(link.redirect());
+    };
+
+    let limit = REQUEST_TIMEOUT + Duration::from_millis(request.wait_ms().unwrap_or(0).into());
+    let request = RpcRequest::Batch(request);
+    match link.call(leader, request, limit).await {
+        Ok(response @ RpcResponse::Batch(_)) => Ok(response),
+        Ok(_) => Ok(link.redirect()),
+        Err(error) => Err(ClusterError::NoLeader {
+            reason: error.to_string(),
+        }),
+    }
+}
+
+/// Checks that `from` may submit a spec without a signature.
+fn check_caller(from: &Certificate, spec: &TaskSpec) -> Result<(), ClusterError> {
+    // A master forwards the specs of callers that it has checked.
+    if spec.author != from.peer && from.role != Role::Master {
+        let reason = format!("only {} itself can submit its tasks", spec.author);
+        return Err(refused(Kind::Denied, reason));
+    }
+    check_author(from.role, &spec.kind).map_err(|reason| refused(Kind::Denied, reason))
+}
+
 /// Accepts tasks, and signs their receipts as one batch.
 async fn submit(
     server: &TaskServer,
     from: &Certificate,
-    specs: &[TaskSpec],
+    specs: Vec<TaskSpec>,
 ) -> Result<BatchResponse, ClusterError> {
-    let tasks: Vec<TaskId> = specs.iter().map(TaskSpec::id).collect();
-    let verdicts = accept_all(server, from, &tasks, specs).await;
+    let tasks = Vec::from_iter(specs.iter().map(TaskSpec::id));
+    let verdicts = accept_all(server, from, &tasks, specs).await?;
 
-    let mut bodies = Vec::new();
-    for (task, verdict) in tasks.into_iter().zip(&verdicts) {
-        if let Ok(acceptance) = verdict {
-            bodies.push(ReceiptBody::Accepted {
-                task,
-                log_index: acceptance.index,
-            });
-        }
-    }
-
-    let receipts = if bodies.is_empty() {
-        None
-    } else {
-        let link = &server.link;
-        Some(Box::new(Batch::sign(
-            bodies,
-            link.certificate(),
-            link.repo.keypair(),
-        )?))
+    let receipt = |(task, verdict): (TaskId, &Verdict)| {
+        let log_index = verdict.as_ref().ok()?.index;
+        Some(ReceiptBody::Accepted { task, log_index })
     };
+    let bodies = Vec::from_iter(tasks.into_iter().zip(&verdicts).filter_map(receipt));
+
+    let link = &server.link;
+    let sign = |bodies| Batch::sign(bodies, link.certificate(), link.repo.keypair()).map(Box::new);
     Ok(BatchResponse {
         tasks: verdicts.iter().map(to_answer).collect(),
-        receipts,
+        receipts: (!bodies.is_empty())
+            .then_some(bodies)
+            .map(sign)
+            .transpose()?,
     })
 }
 
@@ -92,21 +117,18 @@ async fn submit(
 async fn run(
     server: &TaskServer,
     from: &Certificate,
-    specs: &[TaskSpec],
+    specs: Vec<TaskSpec>,
     wait_ms: u32,
 ) -> Result<Vec<TaskAnswer>, ClusterError> {
-    let tasks: Vec<TaskId> = specs.iter().map(TaskSpec::id).collect();
+    let tasks = Vec::from_iter(specs.iter().map(TaskSpec::id));
     let ends = TaskEnds::subscribe(server, &tasks);
 
-    let verdicts = accept_all(server, from, &tasks, specs).await;
+    let verdicts = accept_all(server, from, &tasks, specs).await?;
     if verdicts.iter().any(Result::is_err) {
         return Ok(verdicts.iter().map(to_answer).collect());
     }
 
-    let has_duplicates = verdicts
-        .iter()
-        .flatten()
-        .any(|acceptance| !acceptance.is_new);
+    let has_duplicates = verdicts.iter().flatten().any(|it| !it.is_new);
     ends.wait_for_first(has_duplicates, wait_ms).await
 }
 
@@ -121,54 +143,30 @@ async fn accept_all(
     server: &TaskServer,
     from: &Certificate,
     tasks: &[TaskId],
-    specs: &[TaskSpec],
-) -> Vec<Verdict> {
+    specs: Vec<TaskSpec>,
+) -> Result<Vec<Verdict>, ClusterError> {
     let now_ms = server.link.log_ms();
-    let is_leader = server.raft.watch().borrow().is_leader;
-
-    let mut accepting = Vec::with_capacity(specs.len());
+    let mut checks = Vec::with_capacity(specs.len());
+    let mut valid: Vec<(TaskId, TaskSpec)> = Vec::with_capacity(specs.len());
     for (task, spec) in tasks.iter().zip(specs) {
-        accepting.push(async move {
-            check_own(server, from, spec, now_ms)?;
-            accept(server, is_leader, *task, spec).await
-        });
+        let is_mixed = valid
+            .first()
+            .is_some_and(|(_, it)| it.author != spec.author);
+        let checked = match check_caller(from, &spec) {
+            Ok(()) if is_mixed => Err(refused(Kind::Invalid, "a batch has only one author")),
+            Ok(()) => spec.check(&server.link.cluster, now_ms).map_err(Into::into),
+            denied => denied,
+        };
+        valid.extend(checked.is_ok().then_some((*task, spec)));
+        checks.push(checked);
     }
-    join_all(accepting).await
-}
 
-async fn accept(server: &TaskServer, is_leader: bool, task: TaskId, spec: &TaskSpec) -> Verdict {
-    let submission = |answer| LeaderMsg::Submit {
-        task,
-        spec: Box::new(spec.clone()),
-        answer,
+    let verdicts = server.accept(valid).await?;
+    let verdict = |(task, checked): (&TaskId, Result<(), ClusterError>)| {
+        checked?;
+        verdicts.of(task).map_err(|(kind, why)| refused(kind, why))
     };
-    let reply = if is_leader && let Ok(Ok(reply)) = server.ask(submission).await {
-        reply
-    } else {
-        // One by one, since a leader applies its quotas to forwarded proposals of a single task
-        // only.
-        Box::pin(server.link.propose_one(
-            Command::Submit {
-                task,
-                spec: spec.clone(),
-            },
-            LOG_TIMEOUT,
-        ))
-        .await?
-    };
-
-    match reply {
-        Reply::Task {
-            index, duplicate, ..
-        } => Ok(Acceptance {
-            index,
-            is_new: !duplicate,
-        }),
-        Reply::Refused { kind, message } => Err(refused(kind, message)),
-        other => Err(ClusterError::Raft {
-            reason: format!("unexpected reply to a task submission: {other:?}"),
-        }),
-    }
+    Ok(tasks.iter().zip(checks).map(verdict).collect())
 }
 
 /// A subscription to the ends of some tasks. It misses ends from before its creation.
@@ -223,12 +221,20 @@ impl<'a> TaskEnds<'a> {
 
     /// The progress of the tasks that have ended, and with `include_running` of the others too.
     fn read(&self, include_running: bool) -> Result<Vec<TaskAnswer>, ClusterError> {
-        let answer = |task| match self.server.raft.state().task(task).map_err(storage)? {
-            Some(record) if include_running || record.state.is_final() => {
-                Ok(TaskAnswer::Progress(Box::new(Progress::of(&record))))
+        let state = self.server.raft.state();
+        let runs = state.runs_of(self.tasks.iter().copied()).map_err(storage)?;
+
+        let mut progress = HashMap::new();
+        for run in runs {
+            if include_running || run.status.state.is_final() {
+                progress.extend(run.records().map(|it| (it.id, Progress::of(&it))));
             }
-            _ => Ok(TaskAnswer::Accepted),
+        }
+
+        let answer = |task| match progress.get(task) {
+            Some(progress) => TaskAnswer::Progress(Box::new(progress.clone())),
+            None => TaskAnswer::Accepted,
         };
-        self.tasks.iter().map(answer).collect()
+        Ok(self.tasks.iter().map(answer).collect())
     }
 }

@@ -1,27 +1,49 @@
 //! A queue that joins concurrent submissions into batches. A single one passes without delay.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
-/// The number of simultaneous items that counts as load. Two do not: one task has two receipts.
-pub(super) const LOAD_THRESHOLD: usize = 3;
-/// The maximum number of submissions in one batch.
+use ipfs_kit_cluster::model::{
+    TaskId, TaskSpec,
+    batch::{self, Item},
+};
+
+use super::board::Address;
+
+/// The number of simultaneous submissions that counts as load. Two do not: one task has two
+/// receipts.
+const LOAD_THRESHOLD: usize = 3;
+/// With this many items a message has paid for itself.
+const WORTHWHILE_ITEMS: usize = 32;
+/// The maximum number of submissions that are joined.
 const MAX_JOINED: usize = 256;
 /// The maximum number of submissions in the queue.
 const MAX_QUEUED: usize = 4_096;
+/// The history keeps a batch until its last deadline, so its tasks have theirs in the same span of
+/// this many milliseconds.
+const DEADLINE_SPAN_MS: u64 = 60_000;
 
-/// Items, each with the sender of its answer.
-pub(super) type Items<T, A> = Vec<(T, oneshot::Sender<A>)>;
-
-/// A queue of items of type `T`, each of which gets an answer of type `A`.
-pub(super) struct Queue<T, A> {
-    sender: mpsc::Sender<Items<T, A>>,
-    receiver: Mutex<Option<mpsc::Receiver<Items<T, A>>>>,
+/// Whether to wait for more after a message into which `joined` submissions have put `items`.
+pub(super) fn is_worth_lingering(joined: usize, items: usize) -> bool {
+    joined >= LOAD_THRESHOLD && items < WORTHWHILE_ITEMS
 }
 
-impl<T, A> Queue<T, A> {
+/// A spec of this member on its way to the masters. `W` says how it is sent.
+pub(super) struct Outgoing<W> {
+    pub task: TaskId,
+    pub spec: Arc<TaskSpec>,
+    pub way: W,
+    pub address: Address,
+}
+
+pub(super) struct Queue<W> {
+    sender: mpsc::Sender<Vec<Outgoing<W>>>,
+    receiver: Mutex<Option<mpsc::Receiver<Vec<Outgoing<W>>>>>,
+}
+
+impl<W> Queue<W> {
     pub(crate) fn new() -> Self {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED);
         Queue {
@@ -30,28 +52,20 @@ impl<T, A> Queue<T, A> {
         }
     }
 
-    /// Queues items that stay together. Their answers fail if the queue is full or the membership
-    /// has ended.
-    pub(crate) fn push(&self, items: impl IntoIterator<Item = T>) -> Vec<oneshot::Receiver<A>> {
-        let with_answer = |item| {
-            let (sender, receiver) = oneshot::channel();
-            ((item, sender), receiver)
-        };
-        let (items, answers) = items.into_iter().map(with_answer).unzip();
-
-        let _ = self.sender.try_send(items);
-        answers
+    /// Queues specs. Returns them if the queue is full or the membership has ended.
+    pub(crate) fn push(&self, specs: Vec<Outgoing<W>>) -> Vec<Outgoing<W>> {
+        if specs.is_empty() {
+            return specs;
+        }
+        let rejected = self.sender.try_send(specs).err();
+        rejected.map(|error| error.into_inner()).unwrap_or_default()
     }
 
-    /// The receiving end, which pauses for `linger` after concurrent submissions.
-    pub(crate) fn batches(&self, linger: Duration) -> Batches<T, A> {
-        let receiver = self
-            .receiver
-            .lock()
-            .take()
-            .expect("a membership starts one reader");
+    /// The receiving end, which pauses for `linger` after many small submissions.
+    pub(crate) fn batches(&self, linger: Duration) -> Batches<W> {
+        let receiver = self.receiver.lock().take();
         Batches {
-            receiver,
+            receiver: receiver.expect("a membership starts one reader"),
             linger,
             is_loaded: false,
         }
@@ -59,20 +73,22 @@ impl<T, A> Queue<T, A> {
 }
 
 /// The receiving end of a [`Queue`].
-pub(super) struct Batches<T, A> {
-    receiver: mpsc::Receiver<Items<T, A>>,
+pub(super) struct Batches<W> {
+    receiver: mpsc::Receiver<Vec<Outgoing<W>>>,
     linger: Duration,
-    /// Whether the last batch showed load but was not full, so that lingering pays.
     is_loaded: bool,
 }
 
-impl<T, A> Batches<T, A> {
-    /// The queued items whose callers still wait.
-    pub(crate) async fn next(&mut self) -> Option<Items<T, A>> {
+impl<W> Batches<W> {
+    /// The queued specs whose callers still wait, in batches whose ways have the same `key`.
+    pub(crate) async fn next<K: Ord>(
+        &mut self,
+        key: impl Fn(&W) -> K,
+    ) -> Option<Vec<Vec<Outgoing<W>>>> {
         if self.is_loaded {
             tokio::time::sleep(self.linger).await;
         }
-        let mut items = self.receiver.recv().await?;
+        let mut specs = self.receiver.recv().await?;
 
         // Lets the requests that have arrived already reach the queue.
         tokio::task::yield_now().await;
@@ -80,12 +96,19 @@ impl<T, A> Batches<T, A> {
         while joined < MAX_JOINED
             && let Ok(more) = self.receiver.try_recv()
         {
-            items.extend(more);
+            specs.extend(more);
             joined += 1;
         }
+        self.is_loaded = is_worth_lingering(joined, specs.len());
 
-        self.is_loaded = (LOAD_THRESHOLD..MAX_JOINED).contains(&joined);
-        items.retain(|(_, answer)| !answer.is_closed());
-        Some(items)
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for outgoing in specs.into_iter().filter(|it| it.address.is_open()) {
+            let span = outgoing.spec.not_after_ms / DEADLINE_SPAN_MS;
+            let group = groups.entry((key(&outgoing.way), span));
+            group.or_default().push(outgoing);
+        }
+
+        let divide = |group| batch::divide(group, |it: &Outgoing<W>| it.spec.max_bytes());
+        Some(groups.into_values().flat_map(divide).collect())
     }
 }

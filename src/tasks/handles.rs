@@ -7,23 +7,23 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use ipfs_kit_base::NodeId;
+use ipfs_kit_base::{HasKind, NodeId};
 use ipfs_kit_cluster::{
     link::Link,
     local::options::DataPlane,
     membership::Members,
-    model::{ClusterError, SignedSpec, TaskId},
+    model::{ClusterError, TaskId, TaskSpec, refused},
     raft::{ProposeError, Raft},
-    state::{Command, PinId, Reply, Request},
+    state::PinId,
 };
 
 use super::{
-    batch_calls::{self, Answer, Call},
+    batch_calls::{self, Call},
+    board::Board,
     coalesce::Queue,
     inputs,
-    leader::LeaderMsg,
-    publisher::{self, Publication},
-    receipt_waiters::ReceiptWaiters,
+    leader::{LeaderMsg, Source, Submission, Verdicts},
+    publisher::{self, Reach},
     signals::TaskSignals,
 };
 
@@ -33,16 +33,21 @@ const MAX_INQUIRIES: usize = 16;
 const MAX_FOLLOW_TURNS: usize = 128;
 /// The number of retries that are remembered, so that repeating one makes no further task.
 const MAX_RETRIES: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
+/// The number of published specs that are kept, to be repeated until their outcomes arrive.
+const MAX_PUBLISHED: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
+/// How long a submission waits while tasks are paused, as they are briefly in a new cluster.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Submits tasks and collects their receipts, on every member.
 pub struct Submitter {
     pub link: Arc<Link>,
-    /// Task receipts and the callers that wait for them.
-    pub receipts: ReceiptWaiters,
-    /// Specs to publish; the answer is whether a peer got them.
-    pub(super) specs: Queue<Publication, bool>,
+    pub board: Arc<Board>,
+    /// Specs to publish.
+    pub(super) publications: Queue<Reach>,
+    /// The published tasks that have been accepted, and whose outcomes have not been collected.
+    pub(super) published: Mutex<LruCache<TaskId, Arc<TaskSpec>>>,
     /// Specs to send to a master.
-    pub(super) calls: Queue<Call, Answer>,
+    pub(super) calls: Queue<Call>,
     /// Enforces [`MAX_INQUIRIES`].
     pub inquiries: Semaphore,
     /// Limits the followed tasks that masters are asked about at once.
@@ -50,7 +55,7 @@ pub struct Submitter {
     /// Notified when holds on inputs have been stored.
     pub(super) inputs_held: Notify,
     /// The new task of each recent retry, by the old task and the new one's lifetime.
-    pub retries: Mutex<LruCache<(TaskId, Duration), SignedSpec>>,
+    pub retries: Mutex<LruCache<(TaskId, Duration), TaskSpec>>,
     /// `Some` on masters only.
     pub server: Option<Arc<TaskServer>>,
 }
@@ -59,8 +64,9 @@ impl Submitter {
     pub fn new(link: Arc<Link>, server: Option<Arc<TaskServer>>) -> Self {
         Submitter {
             link,
-            receipts: ReceiptWaiters::default(),
-            specs: Queue::new(),
+            board: Arc::default(),
+            publications: Queue::new(),
+            published: Mutex::new(LruCache::new(MAX_PUBLISHED)),
             calls: Queue::new(),
             inquiries: Semaphore::new(MAX_INQUIRIES),
             follow_turns: Semaphore::new(MAX_FOLLOW_TURNS),
@@ -72,7 +78,7 @@ impl Submitter {
 
     /// Sends queued specs, and releases the inputs of ended tasks, until the membership ends.
     pub fn start(self: &Arc<Self>) {
-        let specs = self.specs.batches(publisher::LINGER_DELAY);
+        let specs = self.publications.batches(publisher::LINGER_DELAY);
         self.link
             .tasks
             .spawn("own task specs", publisher::run(self.clone(), specs));
@@ -133,25 +139,29 @@ impl TaskServer {
         })
     }
 
-    /// Proposes requests, on the leader. A submission goes through the leader's task, which may
-    /// assign the task to a worker in the same entry.
-    pub async fn propose(&self, requests: Vec<Request>) -> Result<Vec<Reply>, ProposeError> {
-        if let [request] = &requests[..]
-            && let Command::Submit { task, spec } = &request.command
-            && request.client == [0; 16]
-            && self.raft.watch().borrow().is_leader
-        {
-            let submission = |answer| LeaderMsg::Submit {
-                task: *task,
-                spec: Box::new(spec.clone()),
-                answer,
-            };
-            // The leader's task drops the message when leadership has just been lost or won.
-            if let Ok(reply) = self.ask(submission).await {
-                return reply.map(|reply| vec![reply]);
-            }
+    /// Accepts up to 64 valid specs of one author, on the leader.
+    pub async fn accept(&self, specs: Vec<(TaskId, TaskSpec)>) -> Result<Verdicts, ClusterError> {
+        if specs.is_empty() {
+            return Ok(Verdicts::default());
         }
 
-        self.raft.propose(requests).await
+        let is_open = || !matches!(self.raft.state().are_tasks_paused(), Ok(true));
+        if !is_open() {
+            let mut status = self.raft.watch();
+            let opening = status.wait_for(|_| is_open());
+            drop(Box::pin(tokio::time::timeout(PAUSE_TIMEOUT, opening)).await);
+        }
+
+        let submit = |answer| {
+            let source = Source::Called(answer);
+            LeaderMsg::Submit(Submission { specs, source })
+        };
+        self.ask(submit).await?.map_err(|error| match error {
+            ProposeError::NotLeader { .. } | ProposeError::Timeout => ClusterError::NoLeader {
+                reason: error.to_string(),
+            },
+            ProposeError::Stopped(reason) => ClusterError::Raft { reason },
+            error => refused(error.kind(), error.to_string()),
+        })
     }
 }

@@ -15,17 +15,19 @@ use ipfs_kit_cluster::{
         boot_ms,
         metrics::{MessageVerdict, RECEIPTS, TASKS},
     },
-    model::{SignedSpec, refusal::RefusalBody},
+    model::{SignedSpec, TaskId, TaskSpec, refusal::RefusalBody},
+    state::tasks::Audience,
 };
 use ipfs_kit_net::{Incoming, NetError};
 
 use super::{
     Submitter,
     bucket::Buckets,
-    leader::LeaderMsg,
+    leader::{LeaderMsg, Source, Submission},
     topics::{
-        Audience, batches_topic, read_batch, read_receipts_of, read_refusals, refusals_topic,
-        submissions_topic, tasks_topic, time_of_check, unpack, verify_spec,
+        batches_topic, own_receipts_topic, read_batch, read_receipts_of, read_refusals,
+        receipts_topic, refusals_topic, submissions_topic, tasks_topic, time_of_check, unpack,
+        verify_spec,
     },
 };
 
@@ -33,8 +35,8 @@ use super::{
 const MAX_QUEUED_MESSAGES: usize = 1_024;
 /// The rate-limit tokens that a spec on the masters' topic costs; allows 5,000 a second.
 const SUBMISSION_COST: f64 = 0.04;
-/// The tokens that each spec of a batch costs after the first; allows 20,000 a second.
-const BATCHED_COST: f64 = 0.01;
+/// The tokens that each spec of a batch costs after the first; allows 100,000 a second.
+const BATCHED_COST: f64 = 0.002;
 /// A follower reads batches up to this size, a few specs. It keeps them only to save their author a
 /// repetition after an election, which is not worth its time under load.
 const MAX_FOLLOWED_BYTES: usize = 1_536;
@@ -91,19 +93,12 @@ async fn receive_specs(submitter: Arc<Submitter>, masters_only: bool) {
             Ok(specs) => {
                 link.metrics.judged(TASKS, MessageVerdict::Accepted);
                 message.accept();
-                if submitter.server.is_none() {
-                    continue;
-                }
-
-                for signed in specs {
-                    notify_leader(
-                        &submitter,
-                        LeaderMsg::Spec {
-                            task: signed.spec.id(),
-                            signed: Box::new(signed),
-                            masters_only,
-                        },
-                    );
+                if submitter.server.is_some() {
+                    let audience = match masters_only {
+                        true => Audience::Author,
+                        false => Audience::Everyone,
+                    };
+                    submit_signed(&submitter, &specs, audience);
                 }
             }
             Err(MessageVerdict::Ignored) => {
@@ -115,6 +110,17 @@ async fn receive_specs(submitter: Arc<Submitter>, masters_only: bool) {
                 message.reject();
             }
         }
+    }
+}
+
+/// Hands the specs of a valid message to the leader task, as a batch for each author.
+fn submit_signed(submitter: &Submitter, specs: &[SignedSpec], audience: Audience) {
+    for signed in specs.chunk_by(|a, b| a.certificate == b.certificate) {
+        let submission = Submission {
+            specs: Vec::from_iter(signed.iter().map(|it| (it.spec.id(), it.spec.clone()))),
+            source: Source::Published(audience, Box::new(signed[0].certificate.clone())),
+        };
+        notify_leader(submitter, LeaderMsg::Submit(submission));
     }
 }
 
@@ -195,7 +201,7 @@ async fn batches(submitter: Arc<Submitter>) {
         let is_leader = submitter
             .server
             .as_ref()
-            .is_some_and(|server| server.raft.watch().borrow().is_leader);
+            .is_some_and(|server| *server.raft.watch_leads().borrow());
         if !is_leader && message.data.len() > MAX_FOLLOWED_BYTES {
             message.ignore();
             continue;
@@ -212,7 +218,7 @@ async fn batches(submitter: Arc<Submitter>) {
     }
 }
 
-/// Validates a batch, and hands each of its specs, or a refusal of it, to the leader task.
+/// Validates a batch, and hands its valid specs and the refusals of the others to the leader task.
 fn validate_batch(
     submitter: &Submitter,
     message: &Incoming,
@@ -224,22 +230,20 @@ fn validate_batch(
 
     let link = &submitter.link;
     let now_ms = link.log_ms();
-    let specs = match read_batch(&message.data, &link.cluster, now_ms) {
-        Ok(specs) => specs,
+    let (mut specs, certificate) = match read_batch(&message.data, &link.cluster, now_ms) {
+        Ok(batch) => batch,
         Err(e) => {
             debug!(author = %message.author, via = %message.via, "rejected a task batch: {e}");
             return MessageVerdict::Rejected;
         }
     };
 
-    // A valid batch is not empty. Another peer could replay it under ever new ids, each with a
-    // bucket of its own.
-    let (first, SignedSpec { certificate, .. }) = &specs[0];
+    // Another peer could replay it under ever new ids, each with a bucket of its own.
     let author = certificate.peer;
     if author != message.author {
         return MessageVerdict::Rejected;
     }
-    link.note_member(certificate);
+    link.note_member(&certificate);
 
     let refuse = |task, kind, message| {
         notify_leader(
@@ -255,26 +259,17 @@ fn validate_batch(
         )
     };
     if !buckets.take(author, (specs.len() - 1) as f64 * BATCHED_COST, boot_ms()) {
-        refuse(*first, Kind::Busy, RATE_LIMITED.into());
+        refuse(specs[0].0, Kind::Busy, RATE_LIMITED.into());
         return MessageVerdict::Ignored;
     }
 
-    for (task, signed) in specs {
-        match signed
-            .spec
-            .check(&link.cluster, time_of_check(&signed.spec, now_ms))
-        {
-            Ok(()) => notify_leader(
-                submitter,
-                LeaderMsg::Spec {
-                    task,
-                    signed: Box::new(signed),
-                    masters_only: true,
-                },
-            ),
-            Err(e) => refuse(task, e.kind(), e.to_string()),
-        }
-    }
+    specs.retain(|(task, spec): &(TaskId, TaskSpec)| {
+        let checked = spec.check(&link.cluster, time_of_check(spec, now_ms));
+        let refused = checked.inspect_err(|e| refuse(*task, e.kind(), e.to_string()));
+        refused.is_ok()
+    });
+    let source = Source::Published(Audience::BatchAuthor, Box::new(certificate));
+    notify_leader(submitter, LeaderMsg::Submit(Submission { specs, source }));
     MessageVerdict::Accepted
 }
 
@@ -290,15 +285,14 @@ fn notify_leader(submitter: &Submitter, message: LeaderMsg) {
 
 /// Validates receipts and refusals, and stores them.
 pub async fn receipts(submitter: Arc<Submitter>) {
-    let own = Audience::Author(submitter.link.peer);
     futures::join!(
-        receipts_for(&submitter, own),
+        receipts_for(&submitter, Audience::Author),
         receipts_for(&submitter, Audience::Everyone),
         refusals(&submitter)
     );
 }
 
-async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
+async fn refusals(Submitter { link, board, .. }: &Submitter) {
     let Some(mut incoming) = subscribe(link, &refusals_topic(&link.cluster, link.peer)).await
     else {
         return;
@@ -309,7 +303,7 @@ async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
             Ok(refusals) => {
                 message.accept();
                 for refusal in refusals {
-                    receipts.note_refusal(refusal.body);
+                    board.post_refusal(refusal.body);
                 }
             }
             Err(_) => message.reject(),
@@ -319,7 +313,11 @@ async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
 
 async fn receipts_for(submitter: &Submitter, audience: Audience) {
     let link = &submitter.link;
-    let Some(mut incoming) = subscribe(link, &audience.topic(&link.cluster)).await else {
+    let topic = match audience {
+        Audience::Everyone => receipts_topic(&link.cluster),
+        _ => own_receipts_topic(&link.cluster, link.peer),
+    };
+    let Some(mut incoming) = subscribe(link, &topic).await else {
         return;
     };
 
@@ -338,9 +336,7 @@ async fn receipts_for(submitter: &Submitter, audience: Audience) {
             Ok(receipts) => {
                 link.metrics.judged(RECEIPTS, MessageVerdict::Accepted);
                 message.accept();
-                for receipt in receipts {
-                    submitter.receipts.note(receipt);
-                }
+                submitter.board.post(receipts);
             }
         }
     }

@@ -2,19 +2,19 @@
 //! over sessions.
 //!
 //! A spec is published repeatedly until a receipt arrives that verifies against the cluster
-//! id; only the log decides whether a task is accepted. Start with [`submit`], the submitter's
-//! side; `server` is the masters' side, [`intake`] validates messages of both topics, `leader`
-//! schedules by the rules of [`plan`], and [`session`] runs tasks on workers. Concurrent
-//! submissions travel in batches: `publisher` and `batch_calls` send them, `batch_server` answers
-//! the calls.
+//! id; only the log decides whether a task is accepted. Start with [`order`], the submitter's side: it
+//! sends batches through [`publisher`] or `batch_calls`, and hears of them on the [`board`]. On the
+//! masters [`intake`] and [`batch_server`] receive them, and [`leader`] accepts and schedules them by
+//! the rules of [`plan`]. [`session`] runs them on workers.
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
 #[macro_use]
 extern crate ipfs_kit_base;
 
-pub mod batch_calls;
+mod batch_calls;
 pub mod batch_server;
+pub mod board;
 pub mod bucket;
 mod coalesce;
 #[cfg(any(fuzzing, test))]
@@ -26,10 +26,10 @@ pub mod intake;
 pub mod kinds;
 pub mod leader;
 mod offer;
+pub mod order;
 pub mod plan;
 pub mod publisher;
 pub mod receipt_cache;
-pub(crate) mod receipt_waiters;
 pub mod server;
 pub mod session;
 pub(crate) mod signals;

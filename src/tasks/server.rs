@@ -18,8 +18,8 @@ use ipfs_kit_cluster::{
     },
     local::options::DataPlane,
     model::{
-        Certificate, ClusterError, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec,
-        TaskState, refused, reports::TaskOutput, spec::check_author, storage,
+        Certificate, ClusterError, Fence, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
+        refused, reports::TaskOutput, storage,
     },
     state::{Command, Event, Reply},
 };
@@ -39,99 +39,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_PAGE_TASKS: usize = 256;
 /// The size at which a page ends early, so that it crosses a slow link in time.
 const PAGE_BYTES: usize = 128 * 1024;
-
-/// Accepts a task; answers with the signed receipt.
-pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec) -> Response {
-    // This node has signed or verified the specs that it submits itself.
-    let task = if from.peer == server.link.peer {
-        signed.spec.id()
-    } else {
-        signed.verify(&server.link.cluster, server.link.log_ms())?
-    };
-    check_author(signed.certificate.role, &signed.spec.kind)
-        .map_err(|reason| refused(Kind::Denied, reason))?;
-
-    let command = Command::Submit {
-        task,
-        spec: signed.spec,
-    };
-    match server.link.propose_one(command, LOG_TIMEOUT).await? {
-        Reply::Task { id, index, .. } => {
-            let body = ReceiptBody::Accepted {
-                task: id,
-                log_index: index,
-            };
-            let receipt = body.sign(server.link.certificate(), server.link.repo.keypair())?;
-            Ok(RpcResponse::Receipt(Box::new(receipt)))
-        }
-        other => Err(ClusterError::Raft {
-            reason: format!("unexpected reply to a task submission: {other:?}"),
-        }),
-    }
-}
-
-/// Checks an unsigned spec, which only its own author may submit.
-pub(super) fn check_own(
-    server: &TaskServer,
-    from: &Certificate,
-    spec: &TaskSpec,
-    now_ms: u64,
-) -> Result<(), ClusterError> {
-    if spec.author != from.peer {
-        return Err(refused(
-            Kind::Denied,
-            format!(
-                "a task submitted on behalf of {} needs its signature",
-                spec.author
-            ),
-        ));
-    }
-    spec.check(&server.link.cluster, now_ms)?;
-    check_author(from.role, &spec.kind).map_err(|reason| refused(Kind::Denied, reason))
-}
-
-/// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
-pub async fn run(
-    server: &TaskServer,
-    from: &Certificate,
-    spec: TaskSpec,
-    wait_ms: u32,
-) -> Response {
-    check_own(server, from, &spec, server.link.log_ms())?;
-
-    let task = spec.id();
-    let mut end = server.task_ends.subscribe(task);
-    let reply = server
-        .link
-        .propose_one(Command::Submit { task, spec }, LOG_TIMEOUT)
-        .await?;
-
-    let waiting = async {
-        // Only a duplicate can have ended before the subscription.
-        if matches!(
-            reply,
-            Reply::Task {
-                duplicate: false,
-                ..
-            }
-        ) {
-            end.woken().await;
-        }
-        loop {
-            match server.raft.state().task(&task).map_err(storage)? {
-                Some(record) if record.state.is_final() => return Ok(Some(record)),
-                _ => end.woken().await,
-            }
-        }
-    };
-
-    let known = match tokio::time::timeout(Duration::from_millis(u64::from(wait_ms)), waiting).await
-    {
-        Ok(ended) => ended,
-        Err(_) => Box::pin(record(server, task)).await,
-    };
-    Ok(RpcResponse::Task(known?.map(Box::new)))
-}
 
 /// A task's record. A follower's state may be stale, so only the leader, after a read barrier,
 /// reports that a task does not exist or has not ended.
@@ -290,14 +197,12 @@ pub async fn follow_log(server: Arc<TaskServer>) {
 
     loop {
         match events.recv().await.map(|(_, event)| event) {
-            Ok(
-                Event::TaskSubmitted { id }
-                | Event::TaskAssigned { id, .. }
-                | Event::TaskRequeued { id, .. },
-            ) => {
-                server.task_changes.wake(&id);
+            Ok(Event::Tasks(event)) => {
+                server.task_changes.wake(event.run.ids());
+                if event.run.status.state.is_final() {
+                    server.task_ends.wake(event.run.ids());
+                }
             }
-            Ok(Event::TaskEnded { id, .. }) => signals.iter().for_each(|signals| signals.wake(&id)),
             Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => {
                 signals.iter().for_each(|signals| signals.wake_all())
             }

@@ -32,8 +32,9 @@ impl TaskSignals {
         }
     }
 
-    pub fn wake(&self, task: &TaskId) {
-        if let Some(sender) = self.lock().get(task) {
+    pub fn wake(&self, tasks: impl IntoIterator<Item = TaskId>) {
+        let senders = self.lock();
+        for sender in tasks.into_iter().filter_map(|task| senders.get(&task)) {
             sender.send_replace(());
         }
     }
@@ -79,7 +80,7 @@ mod tests {
         let [mut one, same, mut other] = [1, 1, 2].map(|n| signals.subscribe(TaskId([n; 32])));
         drop(same);
 
-        signals.wake(&TaskId([1; 32]));
+        signals.wake([TaskId([1; 32])]);
         assert_eq!(
             (one.woken().now_or_never(), other.woken().now_or_never()),
             (Some(()), None)

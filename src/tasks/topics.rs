@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use ipfs_kit_base::{PeerId, Role, cbor};
 use ipfs_kit_cluster::{
     model::{
-        ClusterId, Receipt, ReceiptBody, SignedSpec, SpecError, TaskId, TaskSpec,
-        batch::{Batch, is_proof},
+        Certificate, ClusterId, Receipt, ReceiptBody, SignedSpec, SpecError, TaskId, TaskSpec,
+        batch::{Batch, ProvenReceipt, is_proof},
         refusal::Refusal,
     },
     state::TASK_KEPT_MS,
@@ -36,7 +36,7 @@ pub fn submissions_topic(cluster: &ClusterId) -> String {
     format!("ipfs-kit/{cluster}/submissions")
 }
 
-/// As [`submissions_topic`], for batches. Masters of earlier releases do not subscribe.
+/// As [`submissions_topic`], for batches.
 pub(crate) fn batches_topic(cluster: &ClusterId) -> String {
     format!("ipfs-kit/{cluster}/batches")
 }
@@ -46,25 +46,9 @@ pub(crate) fn refusals_topic(cluster: &ClusterId, author: PeerId) -> String {
     format!("ipfs-kit/{cluster}/refusals/{author}")
 }
 
-/// The receivers of a task's receipts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Audience {
-    #[default]
-    Everyone,
-    Author(PeerId),
-    /// An author that has sent a batch, and so can read one.
-    BatchAuthor(PeerId),
-}
-
-impl Audience {
-    pub(crate) fn topic(self, cluster: &ClusterId) -> String {
-        match self {
-            Audience::Everyone => receipts_topic(cluster),
-            Audience::Author(author) | Audience::BatchAuthor(author) => {
-                format!("{}/{author}", receipts_topic(cluster))
-            }
-        }
-    }
+/// The topic on which the leader sends receipts to their author alone.
+pub(crate) fn own_receipts_topic(cluster: &ClusterId, author: PeerId) -> String {
+    format!("{}/{author}", receipts_topic(cluster))
 }
 
 /// A message on a topic.
@@ -164,7 +148,7 @@ pub(crate) fn read_batch(
     bytes: &[u8],
     cluster: &ClusterId,
     now_ms: u64,
-) -> Result<Vec<(TaskId, SignedSpec)>, SpecError> {
+) -> Result<(Vec<(TaskId, TaskSpec)>, Certificate), SpecError> {
     unpack_batch::<TaskSpec>(bytes)?.into_specs(cluster, now_ms)
 }
 
@@ -241,7 +225,8 @@ pub fn read_receipts(
     cluster: &ClusterId,
     now_ms: u64,
 ) -> Result<Vec<Receipt>, SpecError> {
-    read_receipts_of(None, bytes, cluster, now_ms)
+    let receipts = read_receipts_of(None, bytes, cluster, now_ms)?;
+    Ok(receipts.iter().map(ProvenReceipt::to_receipt).collect())
 }
 
 /// As [`read_receipts`], with a `publisher` as in [`verify_spec`]. An author's own topic also
@@ -251,7 +236,7 @@ pub(super) fn read_receipts_of(
     bytes: &[u8],
     cluster: &ClusterId,
     now_ms: u64,
-) -> Result<Vec<Receipt>, SpecError> {
+) -> Result<Vec<ProvenReceipt>, SpecError> {
     if publisher.is_some()
         && let Ok(batch) = unpack_batch::<ReceiptBody>(bytes)
     {
@@ -268,7 +253,7 @@ pub(super) fn read_receipts_of(
             receipt.verify(cluster, now_ms)?;
         }
     }
-    Ok(receipts)
+    Ok(receipts.into_iter().map(ProvenReceipt::from).collect())
 }
 
 #[cfg(test)]

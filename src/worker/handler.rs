@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -15,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use ipfs_kit_base::Cid;
 use ipfs_kit_cluster::{BoxFuture, Fence, TaskId, model::handlers::Invocation};
 use ipfs_kit_ipfs::content::{AddOptions, Content, ContentError};
-use ipfs_kit_store::blocks::AddGuard;
+use ipfs_kit_store::{blocks::AddGuard, pins::Owner};
 
 use super::{
     InputTask, ProcessHandler, Programs, WordCount, WorkError,
@@ -54,7 +57,7 @@ pub struct TaskContext {
     pub(super) in_job: bool,
     pub(super) invocation: Invocation,
     /// The owner of holds on outputs; without one the runner holds the result.
-    pub(super) owner: Option<String>,
+    pub(super) owner: Option<Arc<OutputOwner>>,
     pub(super) printed: Printer,
     pub(super) cache: Arc<Cache>,
     /// The runner's guard that protects new blocks from garbage collection until the result is
@@ -65,7 +68,22 @@ pub struct TaskContext {
     pub(super) running: Arc<RunningPrograms>,
 }
 
+/// The owner of the holds on what an attempt adds.
+#[derive(Debug)]
+pub(crate) struct OutputOwner {
+    pub owner: Owner,
+    /// Whether anything may be held for it.
+    pub is_used: AtomicBool,
+}
+
 impl TaskContext {
+    /// The key of the owner for which an output is held.
+    pub(crate) fn hold_owner(&self) -> Option<String> {
+        let output = self.owner.as_ref()?;
+        output.is_used.store(true, Ordering::Release);
+        Some(output.owner.key())
+    }
+
     /// Defers syncing and holding the result to the runner, which does both after freeing the
     /// attempt's slot.
     pub(super) fn without_syncs(self) -> Self {
@@ -130,7 +148,7 @@ impl TaskContext {
     ) -> Result<TaskResult, WorkError> {
         let options = AddOptions {
             pin: false,
-            hold: self.owner.clone(),
+            hold: self.hold_owner(),
             ..AddOptions::default()
         };
 

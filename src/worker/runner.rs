@@ -11,7 +11,12 @@ mod copies;
 mod data_plane;
 mod stopping;
 
-use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    panic::AssertUnwindSafe,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::{
     FutureExt,
@@ -38,6 +43,7 @@ use ipfs_kit_store::pins::{Owner, OwnerKind};
 
 use super::{
     Registry, TaskContext, TaskResult, WorkError,
+    handler::OutputOwner,
     process::{self, Occupancy, RunningPrograms},
     suspension::Suspensions,
 };
@@ -292,6 +298,10 @@ impl TaskRunner {
         let cancel = cancel.child_token();
         let cancel_on_drop = cancel.clone().drop_guard();
         let (occupancy, freed) = Occupancy::new(slots);
+        let output = Arc::new(OutputOwner {
+            owner: owner.clone(),
+            is_used: false.into(),
+        });
         let context = TaskContext {
             content: content.clone(),
             task,
@@ -302,7 +312,7 @@ impl TaskRunner {
             cancel: cancel.clone(),
             in_job,
             invocation: invocation.clone(),
-            owner: Some(owner.key()),
+            owner: Some(output.clone()),
             printed: process::Printer::default(),
             cache: self
                 .registry
@@ -345,6 +355,8 @@ impl TaskRunner {
             if !in_job {
                 self.content.announce(cid).await;
             }
+        } else if output.is_used.load(Ordering::Acquire) {
+            self.release(owner).await;
         }
         Ok(result)
     }

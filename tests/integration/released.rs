@@ -208,6 +208,13 @@ fn work_in_one_request(daemon: &Daemon) {
     }
 }
 
+/// Submits a task on a master whose tasks are paused.
+fn is_refused_as_busy(master: &Daemon) {
+    let order = json!({"tasks": batches::noops(1), "direct": true});
+    let tasks = batches::submit(master, &order);
+    assert_eq!(batches::column(&tasks, "error_kind"), ["busy"], "{tasks:?}");
+}
+
 fn has_current_level(status: &Value) -> bool {
     status["feature_level"] == FEATURE_LEVEL
 }
@@ -624,6 +631,10 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
 
     for leader_is_old in [true, false, true] {
         lead_by(&mixed, &mut masters, leader_is_old);
+        if !leader_is_old {
+            is_refused_as_busy(&masters[1].daemon);
+            continue;
+        }
         for asked in masters
             .iter()
             .map(|master| &master.daemon)
@@ -655,7 +666,6 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         masters[at].daemon.status_when("all vote", |s| {
             s["leader"].is_string() && voters(3)(s) && s["feature_level"] == old_level
         });
-        work(&masters[1].daemon);
         stop(&mut masters[at].daemon);
         masters[at].is_old = false;
         masters[at].daemon = mixed.start(masters[at].name, false, None);

@@ -181,37 +181,6 @@ impl Link {
         }
     }
 
-    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and
-    /// when another master is elected.
-    pub async fn try_pipelined(
-        &self,
-        request: RpcRequest,
-        timeout: Duration,
-    ) -> Option<RpcResponse> {
-        self.try_pipelined_at(*self.candidates(None).first()?, request, timeout)
-            .await
-    }
-
-    /// As [`Link::try_pipelined`], but calls the master `peer`.
-    pub async fn try_pipelined_at(
-        &self,
-        peer: PeerId,
-        request: RpcRequest,
-        timeout: Duration,
-    ) -> Option<RpcResponse> {
-        let wait_ms = request.wait_ms();
-        let call_timeout =
-            timeout.min(CALL_TIMEOUT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
-        let mut elections = self.elections();
-
-        tokio::select! {
-            biased;
-            response = self.pipelines.call(self, peer, request, call_timeout) => response.ok()?,
-            _ = elections.successor(peer) => None,
-            never = report_overdue(self, peer, wait_ms) => never,
-        }
-    }
-
     /// Waits until this master has applied every change that was acknowledged before the call. A
     /// master that has just joined or started may have applied none.
     pub async fn catch_up(&self, timeout: Duration) -> Result<(), ClusterError> {
@@ -345,7 +314,7 @@ impl Link {
                                 e @ ClusterError::Refused {
                                     kind: Kind::Busy, ..
                                 },
-                            ) if matches!(request, RpcRequest::Submit(_)) => {
+                            ) if matches!(request, RpcRequest::Batch(_)) => {
                                 return Err(e);
                             }
                             Err(e) => {

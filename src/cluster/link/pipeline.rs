@@ -23,7 +23,7 @@ use ipfs_kit_net::{Class, Inbound, Net, NetError, Stream};
 use super::{Link, RpcRequest, RpcResponse, rpc::MAX_ANSWER_BYTES, server::too_many_calls};
 use crate::local::peer_limits::{PeerLimits, Permit};
 use crate::model::{Certificate, ClusterError, refused, spec::MAX_SPEC_BYTES};
-use crate::state::{Command, FEATURE_LEVEL, Request};
+use crate::state::FEATURE_LEVEL;
 
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.2.0";
 /// The largest frame of a caller, in bytes.
@@ -56,20 +56,10 @@ pub struct Opening {
 
 /// Whether a request may be pipelined: these are frequent, and small in both directions.
 pub(crate) fn carries(request: &RpcRequest) -> bool {
-    match request {
-        RpcRequest::Submit(_)
-        | RpcRequest::Outcome { .. }
-        | RpcRequest::Run { .. }
-        | RpcRequest::Batch(_) => true,
-        RpcRequest::Propose(requests) => matches!(
-            requests[..],
-            [Request {
-                command: Command::Submit { .. },
-                ..
-            }]
-        ),
-        _ => false,
-    }
+    matches!(
+        request,
+        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } | RpcRequest::Batch(_)
+    )
 }
 
 /// Receives the response, or `None` if the master lacks the protocol.

@@ -21,7 +21,7 @@ use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::local::member_values::MemberValues;
 use crate::model::{
     Certificate, ClusterError, ClusterId, ClusterKey, Fence, MasterInfo, Receipt, SignedSpec,
-    TaskId, TaskRecord, TaskSpec, TaskState, Token,
+    TaskId, TaskRecord, TaskState, Token,
     alerts::Alert,
     cluster_error::WireError,
     reports::{TaskExplanation, TaskOutput},
@@ -97,7 +97,7 @@ pub enum RpcRequest {
         #[serde(with = "serde_bytes")]
         storage_id: [u8; 16],
     },
-    /// Submits a task; the response is its accepted receipt.
+    /// A submission by the previous release, which is [refused](super::upgrade::refuse_old_task).
     Submit(Box<SignedSpec>),
     /// Submits or awaits many tasks of the caller.
     Batch(BatchRequest),
@@ -231,14 +231,6 @@ pub enum RpcRequest {
         /// How long to wait for more, in milliseconds, at most 20,000.
         wait_ms: u32,
     },
-    /// Submits a task of the caller; the response is its record, at its end or after `wait_ms`.
-    /// Neither is signed, since the stream authenticates both sides.
-    Run {
-        /// The task.
-        spec: Box<TaskSpec>,
-        /// The longest wait, in milliseconds; at most 20,000.
-        wait_ms: u32,
-    },
     /// To the leader: the caller stops and has closed its session; its attempts are to run
     /// elsewhere.
     Stopping,
@@ -306,7 +298,7 @@ impl RpcRequest {
             RpcRequest::Join(_) => ("join", false),
             RpcRequest::Hello { .. } => ("hello", true),
             RpcRequest::Submit(_) => ("submit", true),
-            RpcRequest::Batch(request) => ("batch", request.wait_ms().is_some()),
+            RpcRequest::Batch(_) => ("batch", true),
             RpcRequest::Propose(_) => ("propose", false),
             RpcRequest::Status => ("status", true),
             RpcRequest::Task(_) => ("task", true),
@@ -339,7 +331,6 @@ impl RpcRequest {
             RpcRequest::Worker(_) => ("worker", true),
             RpcRequest::TaskChange { .. } => ("task_change", true),
             RpcRequest::Output { .. } => ("output", true),
-            RpcRequest::Run { .. } => ("run", true),
             RpcRequest::Stopping => ("stopping", false),
             RpcRequest::Introduce { .. } => ("introduce", false),
             RpcRequest::Meet { .. } => ("meet", false),
@@ -358,7 +349,6 @@ impl RpcRequest {
             | RpcRequest::Jobs { wait_ms, .. }
             | RpcRequest::MemberValues { wait_ms, .. }
             | RpcRequest::TaskChange { wait_ms, .. }
-            | RpcRequest::Run { wait_ms, .. }
             | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
             RpcRequest::Batch(request) => request.wait_ms(),
             RpcRequest::Holds(request) if request.walks() => Some(hold_messages::WAIT_MS),

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use ipfs_kit_base::{Kind, PeerId};
 
-use super::{Link, rpc};
+use super::{Link, RpcRequest, rpc};
 use crate::model::{ClusterError, refused};
 use crate::raft::Raft;
-use crate::state::OLDEST_LEVEL;
+use crate::state::{Command, OLDEST_LEVEL, Request};
 
 /// The refusal of a daemon that is older than the previous release.
 pub const OUTDATED: &str =
@@ -35,6 +35,19 @@ pub fn refuse_outdated(level: u32) -> Result<(), ClusterError> {
         return Err(refused(Kind::Denied, OUTDATED));
     }
     Ok(())
+}
+
+/// Refuses the submission of a single task as the previous release makes it. Its callers wait while
+/// the cluster is busy.
+pub fn refuse_old_task(request: &RpcRequest) -> Result<(), ClusterError> {
+    let is_submission = |request: &Request| matches!(request.command, Command::Submit { .. });
+    match request {
+        RpcRequest::Submit(_) => {}
+        RpcRequest::Propose(requests) if requests.iter().any(is_submission) => {}
+        _ => return Ok(()),
+    }
+    let reason = "this task waits until the node that submits it has been upgraded";
+    Err(refused(Kind::Busy, reason))
 }
 
 impl Link {

@@ -246,9 +246,8 @@ pub fn tasks_full(author: Option<PeerId>) -> Alert {
         .map(|peer| format!(" and refuses tasks from {peer}, which owns many of them"))
         .unwrap_or_default();
     let message = format!(
-        "the cluster has reached its limit of task records{refused}: a record is deleted an hour \
-         after its task's deadline, or two minutes after a transient task has completed; the tasks \
-         of jobs, and of the current command line and SDKs, are transient"
+        "the cluster has reached its limit of task records{refused}: a record is kept for at least \
+         two minutes, and that of a failed task until an hour after its deadline"
     );
     alert("tasks-full", None, message)
 }

@@ -5,13 +5,15 @@
 //! root, and the batch's signature. A leaf hashes the tag of its type and a node hashes [`NODE`],
 //! so neither can pass for anything else.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use ipfs_kit_base::{Keypair, Role};
+use ipfs_kit_base::{Keypair, PeerId, Role};
 
 use super::{
-    Certificate, ClusterId, Receipt, ReceiptBody, SignedSpec, SpecError, TaskId, TaskSpec,
+    Certificate, ClusterId, Receipt, ReceiptBody, SpecError, TaskId, TaskSpec,
     cert::{message, signed_by},
     receipt,
 };
@@ -137,13 +139,13 @@ impl<T: Item> Batch<T> {
 }
 
 impl Batch<TaskSpec> {
-    /// Checks that the author of all specs has signed the batch, and gives each its proof. Their
+    /// Checks that the author of all specs has signed the batch, and returns each with its id. Their
     /// limits and deadlines are left to the caller, which refuses them one by one.
     pub fn into_specs(
         self,
         cluster: &ClusterId,
         now_ms: u64,
-    ) -> Result<Vec<(TaskId, SignedSpec)>, SpecError> {
+    ) -> Result<(Vec<(TaskId, TaskSpec)>, Certificate), SpecError> {
         if let Some(foreign) = self
             .items
             .iter()
@@ -155,41 +157,85 @@ impl Batch<TaskSpec> {
         }
         let tree = self.verify(cluster, now_ms)?;
 
-        let proven = |(index, spec): (usize, TaskSpec)| {
-            let signature = tree.proof(index, &self.signature);
-            (
-                TaskId(tree.leaf(index)),
-                SignedSpec {
-                    spec,
-                    certificate: self.certificate.clone(),
-                    signature,
-                },
-            )
-        };
-        Ok(self.items.into_iter().enumerate().map(proven).collect())
+        let with_id = |(index, spec)| (TaskId(tree.leaf(index)), spec);
+        let specs = self.items.into_iter().enumerate().map(with_id);
+        Ok((specs.collect(), self.certificate))
     }
 }
 
 impl Batch<ReceiptBody> {
-    /// Checks that a master has signed the batch, and gives each receipt its proof.
+    /// Checks that a master has signed the batch.
     pub fn into_receipts(
         self,
         cluster: &ClusterId,
         now_ms: u64,
-    ) -> Result<Vec<Receipt>, SpecError> {
+    ) -> Result<Vec<ProvenReceipt>, SpecError> {
         self.certificate.require(Role::Master)?;
         let tree = self.verify(cluster, now_ms)?;
 
-        let proven = |(index, body): (usize, ReceiptBody)| Receipt {
-            body,
-            certificate: self.certificate.clone(),
-            signature: tree.proof(index, &self.signature),
-        };
-        Ok(self.items.into_iter().enumerate().map(proven).collect())
+        let count = self.items.len();
+        let verified = Arc::new((self, tree));
+        let proven = |index| ProvenReceipt(Proven::InBatch(verified.clone(), index));
+        Ok((0..count).map(proven).collect())
+    }
+}
+
+/// A receipt that has been verified. Cheap to clone: one of a batch gets its proof only on demand.
+#[derive(Clone, Debug)]
+pub struct ProvenReceipt(Proven);
+
+#[derive(Clone, Debug)]
+enum Proven {
+    Alone(Arc<Receipt>),
+    InBatch(Arc<(Batch<ReceiptBody>, Tree)>, usize),
+}
+
+impl From<Receipt> for ProvenReceipt {
+    fn from(verified: Receipt) -> Self {
+        ProvenReceipt(Proven::Alone(Arc::new(verified)))
+    }
+}
+
+impl PartialEq for ProvenReceipt {
+    fn eq(&self, other: &Self) -> bool {
+        (self.body(), self.signer()) == (other.body(), other.signer())
+    }
+}
+
+impl ProvenReceipt {
+    pub fn body(&self) -> &ReceiptBody {
+        match &self.0 {
+            Proven::Alone(receipt) => &receipt.body,
+            Proven::InBatch(verified, index) => &verified.0.items[*index],
+        }
+    }
+
+    /// The master that has signed it.
+    pub fn signer(&self) -> PeerId {
+        match &self.0 {
+            Proven::Alone(receipt) => receipt.certificate.peer,
+            Proven::InBatch(verified, _) => verified.0.certificate.peer,
+        }
+    }
+
+    /// The receipt in a form that can be verified without its batch.
+    pub fn to_receipt(&self) -> Receipt {
+        match &self.0 {
+            Proven::Alone(receipt) => Receipt::clone(receipt),
+            Proven::InBatch(verified, index) => {
+                let (batch, tree) = &**verified;
+                Receipt {
+                    body: batch.items[*index].clone(),
+                    certificate: batch.certificate.clone(),
+                    signature: tree.proof(*index, &batch.signature),
+                }
+            }
+        }
     }
 }
 
 /// The Merkle tree of a batch.
+#[derive(Debug)]
 struct Tree {
     /// The hashes below the root, the leaves first. A hash without a sibling moves up unchanged.
     levels: Vec<Vec<Hash>>,

@@ -55,7 +55,7 @@ pub struct TaskSpec {
     pub cluster: ClusterId,
     /// The peer that submits and signs the task.
     pub author: PeerId,
-    /// Random, so that two equal tasks have different ids. See [`TaskSpec::transient_since`] for
+    /// Random, so that two equal tasks have different ids. See [`TaskSpec::created_ms`] for
     /// its first half.
     #[serde(with = "serde_bytes")]
     pub nonce: [u8; 16],
@@ -86,16 +86,15 @@ impl TaskSpec {
             .or(self.input)
     }
 
-    /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. A
-    /// full cluster may delete its record early. Its nonce begins with this time, as a big-endian
-    /// u64 at most 24 hours before the deadline.
-    pub(crate) fn transient_since(&self) -> Option<u64> {
+    /// When the task was created, in milliseconds since 1970, if the spec states that: its nonce
+    /// then begins with this time, as a big-endian u64 at most 24 hours before the deadline.
+    pub(crate) fn created_ms(&self) -> Option<u64> {
         let created_ms = u64::from_be_bytes(*self.nonce.first_chunk()?);
         (self.not_after_ms.checked_sub(created_ms)? <= MAX_LIFE_MS).then_some(created_ms)
     }
 
-    /// Makes the task transient.
-    pub fn transient(mut self, now_ms: u64) -> Self {
+    /// States the time of the task's creation, so that a full history can drop it early.
+    pub fn created_at(mut self, now_ms: u64) -> Self {
         self.nonce[..8].copy_from_slice(&now_ms.to_be_bytes());
         self
     }

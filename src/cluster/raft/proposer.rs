@@ -66,8 +66,6 @@ type ProposeResult = Result<Vec<Reply>, ProposeError>;
 struct Proposal {
     /// The encoded requests.
     requests: Vec<Vec<u8>>,
-    /// The number of requests before they were packed, and so of their replies.
-    replies: usize,
     bytes: usize,
     /// Whether the proposal may wait for others to share its entry.
     may_linger: bool,
@@ -91,7 +89,7 @@ impl Batch {
     fn new(first: Proposal) -> Self {
         Batch {
             bytes: first.bytes,
-            request_count: first.replies,
+            request_count: first.requests.len(),
             may_linger: first.may_linger,
             admits: first.admits,
             proposals: vec![first],
@@ -100,13 +98,13 @@ impl Batch {
 
     fn can_add(&self, next: &Proposal) -> bool {
         self.bytes + next.bytes <= MAX_BATCH_BYTES
-            && self.request_count + next.replies <= MAX_ENTRY_REQUESTS
+            && self.request_count + next.requests.len() <= MAX_ENTRY_REQUESTS
             && !(self.admits && next.admits)
     }
 
     fn add(&mut self, next: Proposal) {
         self.bytes += next.bytes;
-        self.request_count += next.replies;
+        self.request_count += next.requests.len();
         self.admits |= next.admits;
         self.may_linger &= next.may_linger;
         self.proposals.push(next);
@@ -160,24 +158,25 @@ impl Proposer {
             return Ok(vec![refused; requests.len()]);
         }
 
-        // A caller's batch would take the replies of those behind it in the entry.
+        // Masters of the previous release would stop at a command about tasks.
+        let is_about_tasks = |request: &Request| matches!(request.command, Command::Tasks(_));
+        if requests.iter().any(is_about_tasks) && !self.state.takes_task_commands() {
+            return Ok(vec![Reply::tasks_are_paused(); requests.len()]);
+        }
+
+        // It has more than one reply, and would take those of the requests behind it.
         if requests
             .iter()
             .any(|r| matches!(r.command, Command::Batch(_)))
         {
-            let refused = Reply::refused(Kind::Invalid, "propose the single commands of a batch");
+            let refused = Reply::refused(Kind::Invalid, "only earlier releases log this command");
             return Ok(vec![refused; requests.len()]);
         }
 
         let admits = requests
             .iter()
             .any(|r| matches!(r.command, Command::Admit { .. } | Command::Found { .. }));
-        let may_linger = requests
-            .iter()
-            .all(|request| request.command.is_step_of_task());
-        let replies = requests.len();
-        let packed = self.state.pack(requests);
-        let (requests, order) = packed.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+        let may_linger = requests.iter().all(is_about_tasks);
 
         let encoded: Vec<Vec<u8>> = requests.iter().map(cbor::to_vec).collect();
         let bytes = encoded.iter().map(Vec::len).sum();
@@ -191,7 +190,6 @@ impl Proposer {
         self.queue
             .try_send(Proposal {
                 requests: encoded,
-                replies,
                 bytes,
                 may_linger,
                 admits,
@@ -205,7 +203,7 @@ impl Proposer {
             })?;
 
         match timeout(PROPOSE_TIMEOUT, reply).await {
-            Ok(Ok(result)) => result.map(|replies| order.restore(replies)),
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
             Err(_) => Err(ProposeError::Timeout),
         }
@@ -275,7 +273,7 @@ async fn run(
         let mut requests = Vec::with_capacity(batch.request_count);
         let mut callers = Vec::with_capacity(batch.proposals.len());
         for proposal in batch.proposals {
-            callers.push((proposal.replies, proposal.reply_to));
+            callers.push((proposal.requests.len(), proposal.reply_to));
             requests.extend(proposal.requests);
         }
         let entry = Entry::encode_parts(time.now_ms(), node, &requests);

@@ -24,7 +24,7 @@ use super::{
     types::{CommittedLeaderId, MasterNode, VoteOf},
 };
 use crate::model::{ClusterError, ClusterId, MasterInfo, MemberInfo, storage};
-use crate::state::{KvTables, Overlay, begin_epoch};
+use crate::state::{KvTables, Overlay, TaskIndex, begin_epoch};
 
 pub use crate::state::NewEpoch;
 
@@ -134,6 +134,7 @@ async fn apply_remaining(
     mut applied: Applied,
 ) -> Result<Applied, ClusterError> {
     let end = log.last().map_or(0, |last| last.index + 1);
+    let tasks = TaskIndex::default();
     loop {
         let from = applied.last.map_or(0, |last| last.index + 1);
         if from >= end {
@@ -147,7 +148,7 @@ async fn apply_remaining(
             return Ok(applied);
         }
 
-        let mut view = Overlay::new(tables);
+        let mut view = Overlay::with_index(tables, tasks.clone());
         for entry in entries {
             applied.apply_entry(&mut view, entry).map_err(io_error)?;
         }

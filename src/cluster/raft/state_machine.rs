@@ -16,7 +16,7 @@ use ipfs_kit_base::{cbor, spawn_blocking};
 use ipfs_kit_store::{Batch, Durability, Kv};
 
 use crate::state::{
-    self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskCache, apply, tables,
+    self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskIndex, apply, tables,
 };
 
 use super::{
@@ -101,7 +101,7 @@ impl Stored for Applied {
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     kv: Arc<dyn Kv>,
-    tasks: TaskCache,
+    tasks: TaskIndex,
     applied: Arc<Mutex<Applied>>,
     members: Arc<MemberCache>,
     sizes: Arc<Mutex<LogSizes>>,
@@ -123,9 +123,14 @@ impl StateMachine {
             read_applied(&*kv)?.last,
         )?);
         let applied = Arc::new(Mutex::new(read_applied(&*kv)?));
+        let tasks = TaskIndex::default();
+        tasks
+            .rebuild(&KvTables(kv.clone()))
+            .map_err(io::Error::other)?;
+
         Ok(StateMachine {
             kv,
-            tasks: TaskCache::enabled(),
+            tasks,
             applied,
             members: Arc::default(),
             sizes: Arc::default(),
@@ -136,7 +141,7 @@ impl StateMachine {
 
     /// Typed reads of the state.
     pub(super) fn reader(&self) -> StateReader<KvTables> {
-        StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone())
+        StateReader::with_index(KvTables(self.kv.clone()), self.tasks.clone())
             .with_member_cache(self.members.clone())
     }
 
@@ -247,7 +252,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let mut bytes = chunk.len() * ENTRY_OVERHEAD_BYTES;
             let batch = {
                 let base = KvTables(self.kv.clone());
-                let mut view = Overlay::with_cache(&base, self.tasks.clone());
+                let mut view = Overlay::with_index(&base, self.tasks.clone());
                 for item in chunk {
                     let (entry, responder) = item?;
                     let index = entry.log_id.index;
@@ -315,6 +320,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let kv = self.kv.clone();
         let snapshots = self.snapshots.clone();
         let covered = meta.clone();
+        let tasks = self.tasks.clone();
 
         self.members.prepare(&Event::Reloaded);
         blocking(move || {
@@ -330,7 +336,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 snapshots.mark_outdated();
             }
             kv.commit(batch, Durability::Immediate)
-                .map_err(io::Error::other)
+                .map_err(io::Error::other)?;
+            tasks.rebuild(&KvTables(kv)).map_err(io::Error::other)
         })
         .await?;
         self.members.committed();

@@ -6,7 +6,6 @@ use ipfs_kit_base::{Kind, NodeId, PeerId};
 
 use super::{
     MAX_SETTINGS,
-    batches::ChangedBatches,
     command::{
         Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request,
     },
@@ -14,7 +13,7 @@ use super::{
     error::StateError,
     reader::{self, get},
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
-    upgrade::BATCH_LEVEL,
+    upgrade::{BATCH_LEVEL, tasks::ChangedBatches},
     view::{Overlay, StateRead},
 };
 use crate::model::clocks::MAX_LOG_AHEAD_MS;
@@ -40,6 +39,9 @@ pub(super) struct EntryContext<'s, 'o> {
     /// Caches the members that assignments have looked up. Any command that may change a member
     /// clears it.
     pub assignees: BTreeMap<NodeId, Option<PeerId>>,
+    /// How many batches of tasks the entry has accepted.
+    pub new_batches: u16,
+    /// Those that it has changed by the rules of level 7.
     pub batches: ChangedBatches,
     pub events: Vec<Event>,
 }
@@ -78,6 +80,7 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
         level: old_level,
         index,
         assignees: BTreeMap::new(),
+        new_batches: 0,
         batches: ChangedBatches::default(),
         events: Vec::new(),
     };
@@ -122,7 +125,7 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
 
 impl EntryContext<'_, '_> {
     fn run(&mut self, request: &Request) -> Result<Reply, StateError> {
-        if !request.command.is_step_of_task() {
+        if !request.command.is_step_of_task() && !matches!(request.command, Command::Tasks(_)) {
             self.assignees.clear();
             self.save_batches()?;
         }
@@ -148,6 +151,7 @@ impl EntryContext<'_, '_> {
             Command::Remove { node } => self.remove(*node),
             Command::Write { writes, now_ms } => self.write(writes, *now_ms),
             Command::SetSetting { key, value, expect } => self.set_setting(key, value, *expect),
+            Command::Tasks(command) => self.change_tasks(command),
             Command::Submit { task, spec } => self.submit(task, spec),
             Command::Assign {
                 task,
@@ -161,7 +165,7 @@ impl EntryContext<'_, '_> {
                 outcome,
                 holders,
             } => self.complete(task, *fence, *node, outcome, holders),
-            Command::Cancel { task } => self.cancel(task),
+            Command::Cancel { task } => self.cancel_task(task),
             Command::Expire { leases, tasks } => self.expire(leases, tasks),
             Command::ForgetTasks { before_ms } => self.forget_tasks(*before_ms),
             Command::ForgetReplies { before_ms } => dedup::forget(self, *before_ms),

@@ -1,12 +1,19 @@
 //! Sans-IO: the state machine's log entries and commands, their replies, and the events that they
 //! cause.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use ipfs_kit_base::{Cid, Kind, NodeId, PeerId, Role, cbor};
 
-use super::{error::StateError, level::FEATURE_LEVEL, records::PinId};
+use super::{
+    error::StateError,
+    level::FEATURE_LEVEL,
+    records::PinId,
+    tasks::{TaskCommand, TaskEvent},
+};
 use crate::model::{ClusterId, Fence, MemberInfo, Outcome, TaskId, TaskSpec, TaskState};
 
 /// Largest encoded [`Entry`], in bytes.
@@ -19,6 +26,9 @@ pub(crate) const MAX_NOOP_BYTES: usize = 16 * 1024;
 pub const MAX_TEXT_BYTES: usize = 4 * 1024;
 /// Most changes in one [`Command::PinBatch`].
 pub const MAX_PIN_CHANGES: usize = 1_000;
+
+/// Why tasks wait during an upgrade.
+pub const TASKS_ARE_PAUSED: &str = "tasks are paused until all masters are upgraded; `ipfs-kit cluster members` shows their versions";
 
 /// One entry of the Raft log: a batch of requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,14 +201,14 @@ pub enum Command {
         /// `None` overwrites.
         expect: Option<u64>,
     },
-    /// Accepts a task. Repeated with the same id, it returns the same reply, marked as a duplicate.
+    /// Up to feature level 7: accepts a task.
     Submit {
         /// The hash of the spec.
         task: TaskId,
         /// The spec.
         spec: TaskSpec,
     },
-    /// Assigns a pending task to a node. The entry's index becomes the fence.
+    /// Up to feature level 7: assigns a pending task to a node.
     Assign {
         /// The task.
         task: TaskId,
@@ -207,7 +217,7 @@ pub enum Command {
         /// The attempt, counted from 1: an assignment based on an older state is refused.
         attempt: u32,
     },
-    /// Ends an attempt. A fence that is not current gets [`Reply::Stale`].
+    /// Up to feature level 7: ends an attempt.
     Complete {
         /// The task.
         task: TaskId,
@@ -225,15 +235,14 @@ pub enum Command {
         /// The task.
         task: TaskId,
     },
-    /// Requeues tasks whose lease has expired, and ends tasks whose deadline has passed.
+    /// Up to feature level 7: ends expired leases and overdue tasks.
     Expire {
         /// Attempts whose lease has expired; ignored if the task has another fence by now.
         leases: Vec<(TaskId, Fence)>,
         /// Tasks whose `not_after_ms` has passed; others are ignored.
         tasks: Vec<TaskId>,
     },
-    /// Removes ended tasks whose specs expired an hour before this time, with the pins of their
-    /// results; at most [`FORGET_BATCH`](super::FORGET_BATCH) at once.
+    /// Up to feature level 7: removes ended tasks whose specs expired an hour before this time.
     ForgetTasks {
         /// Milliseconds since 1970; the entry's time is the limit.
         before_ms: u64,
@@ -264,7 +273,7 @@ pub enum Command {
         /// run an older build.
         admission: u64,
     },
-    /// Requeues the tasks of a member that stops; from feature level 3 on.
+    /// At the feature levels 3 to 7: requeues the tasks of a member that stops.
     Return {
         /// Its attempts; ignored if the task has another fence by now.
         attempts: Vec<(TaskId, Fence)>,
@@ -275,9 +284,7 @@ pub enum Command {
         /// written later.
         pins: Vec<(PinId, PinId)>,
     },
-    /// Deletes the oldest records of completed [transient](TaskSpec::transient_since) tasks early,
-    /// a limited number at once; from feature level 4 on. Those that it passes over are kept for
-    /// the usual time.
+    /// At the feature levels 4 to 7: deletes the oldest records of completed tasks early.
     Prune {
         /// The authors whose records are deleted.
         authors: Vec<PeerId>,
@@ -297,24 +304,23 @@ pub enum Command {
     /// Adds rows about datasets and models, and changes their holds with them; from feature level 6
     /// on.
     Registry(Box<super::registry::Append>),
-    /// Accepts, assigns or completes many tasks, with a reply for each step; from feature level 7
-    /// on. Only the leader's proposer makes it, from the single commands.
-    Batch(Box<super::batch_commands::BatchCommand>),
+    /// At feature level 7: accepts, assigns or completes many tasks, with a reply for each step.
+    Batch(Box<super::upgrade::tasks::BatchCommand>),
+    /// Changes tasks; from feature level 8 on.
+    Tasks(Box<TaskCommand>),
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the
     /// log stops, because its state would diverge.
     #[serde(skip)]
     Unknown(Bytes),
 }
 
-impl Command {
-    /// Whether this is one of the three commands that every task needs.
-    pub(crate) fn is_step_of_task(&self) -> bool {
-        matches!(
-            self,
-            Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. }
-        )
+impl From<TaskCommand> for Command {
+    fn from(command: TaskCommand) -> Self {
+        Command::Tasks(Box::new(command))
     }
+}
 
+impl Command {
     /// Whether this version can apply the command. The leader logs no unknown command.
     pub fn is_known(&self) -> bool {
         match self {
@@ -383,6 +389,13 @@ pub enum Reply {
         /// The log index that decided it.
         index: u64,
     },
+    /// A [`TaskCommand`] was applied.
+    Tasks {
+        /// The entry's log index.
+        index: u64,
+        /// The tasks for which it has not done what it asks, each with a reply of its own.
+        exceptions: Vec<(TaskId, Reply)>,
+    },
     /// The fence is not current: another attempt owns the task, or it has ended.
     Stale,
     /// The setting is set.
@@ -400,6 +413,11 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// The refusal of a change of tasks during an upgrade.
+    pub fn tasks_are_paused() -> Self {
+        Reply::refused(Kind::Busy, TASKS_ARE_PAUSED)
+    }
+
     /// A refusal.
     pub fn refused(kind: Kind, message: impl Into<String>) -> Self {
         Reply::Refused {
@@ -424,38 +442,8 @@ pub enum Event {
         /// Its peer id.
         peer: PeerId,
     },
-    /// A task was accepted.
-    TaskSubmitted {
-        /// The task.
-        id: TaskId,
-    },
-    /// A task was assigned to a node.
-    TaskAssigned {
-        /// The task.
-        id: TaskId,
-        /// The node that runs it.
-        node: NodeId,
-        /// The attempt's fence.
-        fence: Fence,
-    },
-    /// An attempt ended, and its task is pending again.
-    TaskRequeued {
-        /// The task.
-        id: TaskId,
-        /// The node that had it.
-        node: NodeId,
-        /// The ended attempt's fence.
-        fence: Fence,
-    },
-    /// A task ended.
-    TaskEnded {
-        /// The task.
-        id: TaskId,
-        /// Its final state.
-        state: TaskState,
-        /// The attempt that was running, if one was.
-        attempt: Option<(NodeId, Fence)>,
-    },
+    /// Tasks of one batch have changed.
+    Tasks(Arc<TaskEvent>),
     /// A pin was made, changed or removed.
     PinChanged {
         /// The pin.

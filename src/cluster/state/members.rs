@@ -55,6 +55,7 @@ pub(crate) fn begin_epoch(
         level,
         index,
         assignees: Default::default(),
+        new_batches: 0,
         batches: Default::default(),
         events: Vec::new(),
     };

@@ -9,9 +9,6 @@
 pub mod admission;
 pub mod apply;
 pub mod backups;
-mod batch_commands;
-mod batch_rows;
-mod batches;
 pub mod catalog;
 pub mod command;
 mod dedup;
@@ -22,9 +19,7 @@ pub mod keys;
 mod level;
 mod member_cache;
 mod members;
-mod packing;
 mod pins;
-mod pruning;
 pub mod reader;
 pub mod records;
 pub mod registry;
@@ -33,8 +28,6 @@ pub mod settings;
 pub mod stored_errors;
 pub mod subgroup;
 pub mod tables;
-mod task_cache;
-mod task_rows;
 pub mod tasks;
 #[cfg(test)]
 mod tests;
@@ -54,7 +47,8 @@ pub use reader::StateReader;
 pub(crate) use records::STATE_TABLES;
 pub use records::{Meta, PinId, SettingRecord};
 pub use tables::KvTables;
-pub(crate) use task_cache::TaskCache;
+pub(crate) use tasks::TaskIndex;
+pub use tasks::{MAX_ATTEMPTS, MAX_LIVE_TASKS, TASK_KEPT_MS, TaskCommand};
 pub use view::{Change, Overlay, Row, StateRead};
 
 /// The node number of the founder of every cluster.
@@ -62,13 +56,6 @@ pub const FOUNDER: NodeId = NodeId(1 << 48);
 /// The epoch of a cluster that was never recovered from lost quorum.
 pub const FIRST_EPOCH: u16 = 1;
 
-/// The limit of tasks that have not ended; further submissions are refused as busy.
-pub const MAX_LIVE_TASKS: u64 = 100_000;
-/// The limit of task records, ended tasks included, without the reserve for authors that have few
-/// and the transient ones of a fast flow.
-pub const MAX_TASKS: u64 = 1_000_000;
-/// Task records beyond [`MAX_TASKS`] that are reserved for authors that have few.
-pub const RESERVED_TASKS: u64 = 100_000;
 /// The limit of pin records.
 pub const MAX_PINS: u64 = 10_000_000;
 /// The limit of current members.
@@ -79,12 +66,6 @@ pub(crate) const MAX_SETTINGS: usize = 1_000;
 pub const MAX_REPLIES: u64 = 100_000;
 /// A reply is kept at least this long, in milliseconds.
 pub(crate) const REPLY_KEPT_MS: u64 = 600_000;
-/// An ended task's record is kept this long after its spec's `not_after_ms`, in milliseconds.
-pub const TASK_KEPT_MS: u64 = 3_600_000;
-/// Attempts at a task before it fails permanently.
-pub const MAX_ATTEMPTS: u32 = 5;
-/// The limit of nodes in a task's list of failed attempts.
-pub(crate) const MAX_TRIED: usize = 5;
 /// The limit of holders of one pin.
 pub(crate) const MAX_HOLDERS: usize = 64;
 /// The limit of records that one command removes.

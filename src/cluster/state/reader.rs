@@ -4,11 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sha2::{Digest, Sha256};
 
-use ipfs_kit_base::{Cid, NodeId, OrderBy, PeerId};
+use ipfs_kit_base::{Cid, NodeId, PeerId};
 
-use crate::model::{
-    ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState, task::FailedAttempt,
-};
+use crate::model::{ClusterId, Member, MemberState, PinRecord};
 
 use super::{
     MemberCache, TASK_KEPT_MS,
@@ -16,11 +14,9 @@ use super::{
     error::StateError,
     records::{
         self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, Meta, PIN_CIDS, PINS, PinId,
-        REPLY_TIMES, SETTINGS, STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS, TaskRow,
-        node_key,
+        REPLY_TIMES, SETTINGS, STATE_TABLES, SettingRecord, node_key,
     },
-    task_cache::TaskCache,
-    tasks::{STATE_KEY_ID_OFFSET, state_key, state_prefix},
+    tasks::{TaskCommand, TaskIndex},
     view::StateRead,
 };
 
@@ -34,17 +30,17 @@ const PAGE_ROWS: usize = 1_000;
 #[derive(Clone, Debug)]
 pub struct StateReader<R> {
     pub(super) tables: R,
-    pub(super) tasks: TaskCache,
+    pub(super) tasks: TaskIndex,
     pub(super) member_cache: Option<Arc<MemberCache>>,
 }
 
 impl<R: StateRead> StateReader<R> {
     /// Reads from `tables`.
     pub fn new(tables: R) -> Self {
-        Self::with_cache(tables, TaskCache::default())
+        Self::with_index(tables, TaskIndex::default())
     }
 
-    pub(crate) fn with_cache(tables: R, tasks: TaskCache) -> Self {
+    pub(crate) fn with_index(tables: R, tasks: TaskIndex) -> Self {
         StateReader {
             tables,
             tasks,
@@ -172,145 +168,18 @@ impl<R: StateRead> StateReader<R> {
             .max(1))
     }
 
-    /// A task.
-    pub fn task(&self, id: &TaskId) -> Result<Option<TaskRecord>, StateError> {
-        Ok(self
-            .tasks
-            .read(&self.tables, id)?
-            .map(TaskRow::into_translated_record))
-    }
-
-    /// The nodes whose attempts at a task failed or expired, oldest first.
-    pub fn task_tried(&self, id: &TaskId) -> Result<Vec<NodeId>, StateError> {
-        Ok(self
-            .tasks
-            .read(&self.tables, id)?
-            .map(|row| row.tried)
-            .unwrap_or_default())
-    }
-
-    /// A task's failed attempts, oldest first.
-    pub fn task_failures(&self, id: &TaskId) -> Result<Vec<FailedAttempt>, StateError> {
-        Ok(self
-            .tasks
-            .read(&self.tables, id)?
-            .map(TaskRow::into_translated_failures)
-            .unwrap_or_default())
-    }
-
-    /// At most `limit` tasks after `after`: those in `state` in order of acceptance, or all by id.
-    pub fn tasks(
-        &self,
-        state: Option<TaskState>,
-        after: Option<&TaskId>,
-        limit: usize,
-    ) -> Result<Vec<TaskRecord>, StateError> {
-        let Some(state) = state else {
-            return self.tasks_by_id(after, limit);
-        };
-
-        let after = after.map(|id| self.task(id)).transpose()?.flatten();
-        self.tasks_in(
-            state,
-            after.map(|record| (record.accepted_index, record.id)),
-            limit,
-        )
-    }
-
-    fn tasks_by_id(
-        &self,
-        after: Option<&TaskId>,
-        limit: usize,
-    ) -> Result<Vec<TaskRecord>, StateError> {
-        let mut from = after.map(|id| next_key(&id.0)).unwrap_or_default();
-        let mut found = Vec::new();
-        while found.len() < limit {
-            let rows = self.tables.range(TASKS, &from, None, limit - found.len())?;
-            let Some((last, _)) = rows.last() else { break };
-            from = next_key(last);
-
-            for (key, _) in &rows {
-                // The longer keys are those of specs.
-                let Ok(id) = key[..].try_into() else { continue };
-                found.extend(self.task(&TaskId(id))?);
-            }
-        }
-        Ok(found)
-    }
-
-    /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which
-    /// need not exist.
-    pub fn tasks_in(
-        &self,
-        state: TaskState,
-        after: Option<(u64, TaskId)>,
-        limit: usize,
-    ) -> Result<Vec<TaskRecord>, StateError> {
-        // In this order, a task that leaves its batch meanwhile is not missed.
-        let mut all = self.batched_tasks_in(state, after, limit)?;
-        all.extend(self.single_tasks_in(state, after, limit)?);
-
-        all.order_by_key(|record| (record.accepted_index, record.id));
-        all.dedup_by_key(|record| record.id);
-        all.truncate(limit);
-        Ok(all)
-    }
-
-    /// As [`StateReader::tasks_in`], for the tasks that have rows of their own.
-    fn single_tasks_in(
-        &self,
-        state: TaskState,
-        after: Option<(u64, TaskId)>,
-        limit: usize,
-    ) -> Result<Vec<TaskRecord>, StateError> {
-        let prefix = state_prefix(state);
-        let mut out = Vec::new();
-        let mut from = after.map_or(prefix.to_vec(), |(accepted, id)| {
-            next_key(&state_key(state, accepted, &id))
-        });
-
-        loop {
-            let rows = self.tables.range(
-                TASK_STATES,
-                &from,
-                Some(&[prefix[0] + 1]),
-                limit - out.len(),
-            )?;
-
-            let before = out.len();
-            for (key, _) in &rows {
-                let id = key.get(STATE_KEY_ID_OFFSET..).unwrap_or_default();
-                match self.task(&TaskId(id_of(TASK_STATES, id)?))? {
-                    Some(record) => out.push(record),
-                    // Deleted since the index was read.
-                    None if self.tables.get(TASK_STATES, key)?.is_none() => {}
-                    None => return Err(damaged(TASK_STATES, "an indexed task is missing")),
-                }
-            }
-
-            // Callers treat a short page as the last one, so replace the deleted tasks.
-            match rows.last() {
-                Some((key, _)) if out.len() - before < rows.len() => from = next_key(key),
-                _ => return Ok(out),
-            }
-        }
-    }
-
     /// The commands that remove records expired at `now_ms`, as many as one entry may; none if
     /// there are no such records.
     pub fn overdue(&self, now_ms: u64) -> Result<Vec<Command>, StateError> {
         let before_ms = now_ms.max(self.meta()?.time_ms);
-        let has_expired = |table, before: u64| {
-            self.tables
-                .range(table, &[], Some(&before.to_be_bytes()), 1)
-                .map(|rows| !rows.is_empty())
-        };
+        let reply_time = before_ms.saturating_sub(TASK_KEPT_MS).to_be_bytes();
+        let old_replies = self.tables.range(REPLY_TIMES, &[], Some(&reply_time), 1)?;
 
         let mut commands = Vec::new();
-        if has_expired(TASK_ENDS, before_ms)? {
-            commands.push(Command::ForgetTasks { before_ms });
+        if self.has_expired_tasks(before_ms)? && !self.are_tasks_paused()? {
+            commands.push(TaskCommand::Forget.into());
         }
-        if has_expired(REPLY_TIMES, before_ms.saturating_sub(TASK_KEPT_MS))? {
+        if !old_replies.is_empty() {
             commands.push(Command::ForgetReplies { before_ms });
         }
         Ok(commands)
@@ -454,7 +323,7 @@ pub(crate) fn hash_row(hash: &mut Sha256, key: &[u8], value: &[u8]) {
     hash.update(value);
 }
 
-fn damaged(table: &'static str, reason: &str) -> StateError {
+pub(super) fn damaged(table: &'static str, reason: &str) -> StateError {
     StateError::Damaged {
         table,
         reason: reason.into(),

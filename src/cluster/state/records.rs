@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use ipfs_kit_base::{Multiaddr, NodeId, cbor};
 
 use super::{error::StateError, level::FEATURE_LEVEL};
-use crate::model::{ClusterId, Fence, Member, TaskRecord, task::FailedAttempt};
+use crate::model::{ClusterId, Member};
 
 /// The table of single records, and of the rows of typed tables.
 pub const META: &str = "meta";
@@ -15,12 +15,11 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const MEMBER_PEERS: &str = "member_peers";
 /// Settings by key.
 pub const SETTINGS: &str = "settings";
-/// Tasks by id.
+/// Up to feature level 7: tasks by id.
 pub const TASKS: &str = "tasks";
-/// Index: task ids by state and order of submission; behind them, completed transient tasks by age,
-/// and the rows and the index of batches.
+/// The batches of tasks and their indexes; see [`tasks`](super::tasks).
 pub(crate) const TASK_STATES: &str = "task_states";
-/// Index: ids of ended tasks by the time at which their records may be removed.
+/// Up to feature level 7: ended tasks by the time at which their records may be removed.
 pub(crate) const TASK_ENDS: &str = "task_ends";
 /// Pins by id.
 pub const PINS: &str = "pins";
@@ -157,30 +156,6 @@ pub struct SettingRecord {
     pub revision: u64,
 }
 
-/// A task record with internal fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TaskRow {
-    pub record: TaskRecord,
-    /// Nodes whose attempts failed or expired, oldest first, at most
-    /// [`MAX_TRIED`](super::MAX_TRIED).
-    pub tried: Vec<NodeId>,
-    /// The last reported outcome as its fence and the start of its hash, so that a repeated report
-    /// is harmless.
-    #[serde(rename = "told")]
-    pub last_report: Option<(Fence, [u8; 8])>,
-    /// The failed attempts, oldest first; empty below
-    /// [`FAILURES_LEVEL`](super::upgrade::FAILURES_LEVEL).
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failures: Vec<FailedAttempt>,
-    /// Whether the spec has [a row of its own](super::task_rows).
-    #[serde(skip)]
-    pub is_split: bool,
-    /// Set while the task is in a [batch](super::batch_rows).
-    #[serde(skip)]
-    pub place: Option<super::batch_rows::Place>,
-}
-
 /// The id of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -212,6 +187,7 @@ pub(crate) fn node_key(node: NodeId) -> [u8; 8] {
 /// Decodes and encodes a row of any table of the state.
 #[cfg(test)]
 pub(crate) fn reencode(table: &str, row: &[u8]) -> Result<Vec<u8>, StateError> {
+    use super::upgrade::tasks::TaskRow;
     use crate::model::PinRecord;
 
     fn round_trip<T: Serialize + DeserializeOwned>(

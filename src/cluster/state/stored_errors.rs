@@ -6,8 +6,7 @@
 
 use ipfs_kit_base::{time::span, units::format_size};
 
-use super::records::TaskRow;
-use crate::model::{TaskRecord, TaskState, task::FailedAttempt};
+use crate::model::TaskState;
 
 /// Stored for a task that reached its deadline without an earlier error.
 pub(super) const TIMED_OUT: &str = "its time was over before it was done";
@@ -53,36 +52,19 @@ pub fn pin_request_message(stored: String) -> String {
 }
 
 /// Translates the stored error of an attempt. A handler's own error is returned unchanged.
-fn attempt_message(stored: String) -> String {
-    match stored.as_str() {
+pub(super) fn attempt_message(stored: &str) -> String {
+    match stored {
         LEASE_EXPIRED => "the worker did not renew the task's lease in time".into(),
         WORKER_STOPPED => "the worker shut down before the task finished".into(),
-        _ => stored,
+        _ => stored.into(),
     }
 }
 
-impl TaskRow {
-    /// The task's record with its error translated. It must not be written back.
-    pub(super) fn into_translated_record(self) -> TaskRecord {
-        let mut record = self.record;
-
-        if record.state == TaskState::TimedOut && record.error.as_deref() == Some(TIMED_OUT) {
-            let timeout_ms = record.spec.not_after_ms.saturating_sub(record.accepted_ms);
-            record.error = Some(format!("task timed out after {}", span(timeout_ms)));
-        } else {
-            record.error = record.error.map(attempt_message);
-        }
-        record
-    }
-
-    /// The task's failed attempts with their errors translated.
-    pub(super) fn into_translated_failures(self) -> Vec<FailedAttempt> {
-        self.failures
-            .into_iter()
-            .map(|failure| FailedAttempt {
-                error: attempt_message(failure.error),
-                ..failure
-            })
-            .collect()
+/// Translates the stored error of a task that had `timeout_ms` until its deadline.
+pub(super) fn task_message(stored: &str, state: TaskState, timeout_ms: u64) -> String {
+    if state == TaskState::TimedOut && stored == TIMED_OUT {
+        format!("task timed out after {}", span(timeout_ms))
+    } else {
+        attempt_message(stored)
     }
 }

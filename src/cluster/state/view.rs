@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use super::{error::StateError, task_cache::TaskCache};
+use super::{error::StateError, tasks::TaskIndex};
 
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
@@ -47,16 +47,16 @@ type Changes = BTreeMap<&'static str, BTreeMap<Vec<u8>, Option<Vec<u8>>>>;
 pub struct Overlay<'a> {
     base: &'a dyn StateRead,
     changes: Changes,
-    pub(super) tasks: TaskCache,
+    pub(super) tasks: TaskIndex,
 }
 
 impl<'a> Overlay<'a> {
     /// An overlay without changes.
     pub fn new(base: &'a dyn StateRead) -> Self {
-        Self::with_cache(base, TaskCache::default())
+        Self::with_index(base, TaskIndex::default())
     }
 
-    pub(crate) fn with_cache(base: &'a dyn StateRead, tasks: TaskCache) -> Self {
+    pub(crate) fn with_index(base: &'a dyn StateRead, tasks: TaskIndex) -> Self {
         Overlay {
             base,
             changes: BTreeMap::new(),

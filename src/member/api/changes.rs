@@ -1,16 +1,21 @@
 //! The source of the cluster's events for the layers above: the changes that a master applies, and
 //! the check of who may subscribe to them.
 
-use futures::{Stream, StreamExt, future};
+use futures::{Stream, StreamExt, stream};
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
 
-use ipfs_kit_base::{Cid, NodeId, OrderBy, PeerId};
+use ipfs_kit_base::{Cid, OrderBy, PeerId};
 use ipfs_kit_cluster::{
     Certificate, ClusterError, TaskId, TaskRecord, TaskState,
     jobs::{JobRow, JobRows},
     membership::admission,
     raft::State,
-    state::{Event, PinId, group::Group, rows::Table},
+    state::{
+        Event, PinId,
+        group::Group,
+        rows::Table,
+        tasks::{TaskChange, TaskEvent},
+    },
 };
 
 use crate::Cluster;
@@ -38,30 +43,31 @@ pub enum Change {
     Missed,
 }
 
-/// Translates a log event; `None` if it is of no interest to users.
-fn change(applied: &State, event: Event) -> Option<Change> {
-    let task = |id, state, node: Option<NodeId>| {
-        let worker = node
-            .and_then(|node| applied.member(node).ok()?)
-            .map(|member| member.peer);
-        Some(Change::Task {
-            id,
-            state,
-            worker,
-            record: applied.task(&id).ok().flatten().map(Box::new),
-        })
-    };
-
-    match event {
+/// Translates a log event into what is of interest to users.
+fn changes(applied: &State, event: Event) -> Vec<Change> {
+    Vec::from_iter(match event {
+        Event::Tasks(event) => return tasks(&event),
         Event::MemberChanged { .. } | Event::MemberRemoved { .. } => Some(Change::Members),
-        Event::TaskSubmitted { id } => task(id, TaskState::Pending, None),
-        Event::TaskAssigned { id, node, .. } => task(id, TaskState::Assigned, Some(node)),
-        Event::TaskRequeued { id, node, .. } => task(id, TaskState::Pending, Some(node)),
-        Event::TaskEnded { id, state, attempt } => task(id, state, attempt.map(|(node, _)| node)),
         Event::PinChanged { id, cid } => pin(applied, id, cid),
-        Event::SettingChanged { revision, .. } => job(applied, JobRows::changed(&event)?, revision),
+        Event::SettingChanged { revision, .. } => {
+            JobRows::changed(&event).and_then(|id| job(applied, id, revision))
+        }
         Event::Reloaded => Some(Change::Missed),
-    }
+    })
+}
+
+fn tasks(TaskEvent { run, change }: &TaskEvent) -> Vec<Change> {
+    let has_worker = *change
+        != TaskChange::Ended {
+            was_assigned: false,
+        };
+    let change = |record: TaskRecord| Change::Task {
+        id: record.id,
+        state: record.state,
+        worker: record.worker.filter(|_| has_worker),
+        record: Some(Box::new(record)),
+    };
+    run.records().map(change).collect()
 }
 
 /// The state that a log entry has given a job. It is missed if a later entry has replaced it.
@@ -101,24 +107,24 @@ impl Cluster {
     /// On a master, the changes from now on.
     pub fn changes(&self) -> Option<impl Stream<Item = Change> + Send + use<>> {
         let raft = self.raft()?;
-        Some(
-            BroadcastStream::new(raft.events()).filter_map(move |event| {
-                future::ready(match event {
-                    Ok((_, event)) => change(raft.state(), event),
-                    Err(Lagged(_)) => Some(Change::Missed),
-                })
-            }),
-        )
+        Some(BroadcastStream::new(raft.events()).flat_map(move |event| {
+            stream::iter(match event {
+                Ok((_, event)) => changes(raft.state(), event),
+                Err(Lagged(_)) => vec![Change::Missed],
+            })
+        }))
     }
 
     /// On a master, the final states of the tasks that end from now on. It reads no records, and a
     /// slow reader misses some.
     pub fn task_ends(&self) -> Option<impl Stream<Item = TaskState> + Send + use<>> {
         Some(
-            BroadcastStream::new(self.raft()?.events()).filter_map(|event| {
-                future::ready(match event {
-                    Ok((_, Event::TaskEnded { state, .. })) => Some(state),
-                    _ => None,
+            BroadcastStream::new(self.raft()?.events()).flat_map(|event| {
+                stream::iter(match event {
+                    Ok((_, Event::Tasks(event))) if event.run.status.state.is_final() => {
+                        vec![event.run.status.state; event.run.count()]
+                    }
+                    _ => Vec::new(),
                 })
             }),
         )

@@ -290,21 +290,27 @@ impl JobLeader {
     /// Submits a task in the name of its author, whose quota and rights apply.
     pub async fn submit(&self, spec: &TaskSpec) -> Result<(), ClusterError> {
         spec.check_shape()?;
-        self.propose(Command::Submit {
-            task: spec.id(),
-            spec: spec.clone(),
+        self.require_leading()?;
+
+        let task = spec.id();
+        let verdicts = Box::pin(self.tasks.accept(vec![(task, spec.clone())])).await?;
+        let verdict = verdicts.of(&task).map(drop);
+        verdict.map_err(|(kind, message)| refused(kind, message))
+    }
+
+    fn require_leading(&self) -> Result<(), ClusterError> {
+        if self.leads() {
+            return Ok(());
+        }
+        Err(ClusterError::NoLeader {
+            reason: "the leader has changed".into(),
         })
-        .await
     }
 
     async fn propose(&self, command: Command) -> Result<(), ClusterError> {
-        if !self.leads() {
-            return Err(ClusterError::NoLeader {
-                reason: "the leader has changed".into(),
-            });
-        }
+        self.require_leading()?;
 
-        let replies = Box::pin(self.tasks.propose(vec![Request::once(command)])).await;
+        let replies = Box::pin(self.tasks.raft.propose(vec![Request::once(command)])).await;
         match replies
             .map_err(|error| refused(error.kind(), error.to_string()))?
             .pop()

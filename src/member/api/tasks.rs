@@ -1,14 +1,14 @@
-//! Runs and lists tasks, cancels and repeats them, follows their changes and output, and explains
+//! Lists tasks, cancels and repeats them, follows their changes and output, and explains
 //! where they run.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use ipfs_kit_base::{Cid, Kind, PeerId, time};
+use ipfs_kit_base::{Kind, PeerId, time};
 use ipfs_kit_cluster::{
     ClusterError, Submitted,
     link::{REQUEST_TIMEOUT, ask, server::MAX_WAIT_MS},
     model::{
-        Fence, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState,
+        Fence, Receipt, TaskId, TaskRecord, TaskSpec, TaskState,
         handlers::HandlerInfo,
         refused,
         reports::{TaskExplanation, TaskOutput},
@@ -17,23 +17,19 @@ use ipfs_kit_cluster::{
     },
 };
 use ipfs_kit_tasks::{
-    batch_calls::{self, Call},
     inputs,
-    publisher::Publication,
-    submit,
+    order::OrderOptions,
+    submit::{self, NewTask},
 };
 
 use crate::Cluster;
 
 /// A wait in milliseconds, capped at the longest that a master allows.
-pub(super) fn wait_ms(wait: Duration) -> u32 {
+fn wait_ms(wait: Duration) -> u32 {
     u32::try_from(wait.as_millis())
         .unwrap_or(u32::MAX)
         .min(MAX_WAIT_MS)
 }
-
-/// The minimum time from a task's submission to its deadline.
-pub(super) const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// How long one of many followed tasks is asked about before the next has its turn.
 const FOLLOW_TURN: Duration = Duration::from_secs(5);
@@ -42,90 +38,12 @@ const FOLLOW_TURN: Duration = Duration::from_secs(5);
 const REPEATED_RETRY_MS: u64 = 10_000;
 
 impl Cluster {
-    /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline
-    /// is `timeout` from now, but at least an hour and at most 24 hours.
-    ///
-    /// # Errors
-    /// [`ClusterError::Spec`] for a malformed spec, [`ClusterError::Timeout`] without a receipt,
-    /// [`ClusterError::Refused`] when a master refuses the task.
-    pub async fn submit(
-        &self,
-        kind: &str,
-        input: Option<Cid>,
-        params: BTreeMap<String, String>,
-        via: Via,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        self.submit_with_priority(0, kind, input, params, via, timeout)
-            .await
-    }
-
-    /// As [`Cluster::submit`]; each step of the priority brings the task ten turns forward in the
-    /// queue.
-    ///
-    /// # Errors
-    /// As [`Cluster::submit`].
-    pub(crate) async fn submit_with_priority(
-        &self,
-        priority: u8,
-        kind: &str,
-        input: Option<Cid>,
-        params: BTreeMap<String, String>,
-        via: Via,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        let signed = self
-            .sign_task(priority, kind, input, params, timeout)
-            .await?;
-        match via {
-            Via::Direct => self.send_signed(signed, timeout).await,
-            Via::Gossip => self.submit_signed(signed, via, timeout).await,
-        }
-    }
-
-    /// Submits a spec that this node has just signed to a master.
-    async fn send_signed(
-        &self,
-        signed: SignedSpec,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        self.hold_inputs(&signed.spec).await?;
-        submit::send(&self.services()?.submitter, signed, timeout).await
-    }
-
-    async fn hold_inputs(&self, spec: &TaskSpec) -> Result<(), ClusterError> {
-        inputs::hold(&self.services()?.submitter, self.data(), inputs::of(spec)).await
-    }
-
     /// Releases the inputs of this node's ended tasks now, and not within the next seconds.
     pub async fn release_inputs(&self) {
         if let Ok(link) = self.link()
             && let Err(error) = inputs::release_ended(&link).await
         {
             debug!(%error, "failed to release the inputs of ended tasks");
-        }
-    }
-
-    /// Submits a signed spec. Submitting the same spec again is the same task.
-    ///
-    /// # Errors
-    /// As [`Cluster::submit`].
-    pub(crate) async fn submit_signed(
-        &self,
-        signed: SignedSpec,
-        via: Via,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        self.hold_inputs(&signed.spec).await?;
-        match via {
-            Via::Direct => submit::direct(&self.services()?.submitter, signed, timeout).await,
-            Via::Gossip => {
-                let submitted =
-                    submit::by_gossip(&self.services()?.submitter, &signed, timeout).await?;
-                let mut published = self.inner.published.lock();
-                published.insert(submitted.id, Publication::Signed(Arc::new(signed)));
-                Ok(submitted)
-            }
         }
     }
 
@@ -141,25 +59,17 @@ impl Cluster {
     ) -> Result<Receipt, ClusterError> {
         let began = time::now();
         let mut remaining = timeout;
-        let outcome = loop {
+        loop {
             let author = self.settled_services().await?.submitter.clone();
-            let published = self.inner.published.lock().specs.get(&task).cloned();
-            // Masters would reject a spec from before a new key.
-            let published = published.filter(|it| it.spec().cluster == author.link.cluster);
-
             tokio::select! {
                 biased;
                 () = author.link.superseded.cancelled() => {}
-                outcome = submit::outcome_of(&author, task, published, remaining) => break outcome,
+                outcome = submit::outcome(&author, task, remaining) => {
+                    return Ok(outcome?.to_receipt());
+                }
             }
             remaining = timeout.saturating_sub(began.elapsed());
-        };
-
-        if outcome.is_ok() {
-            let mut published = self.inner.published.lock();
-            published.specs.remove(&task);
         }
-        outcome
     }
 
     /// As [`Cluster::wait_outcome`] without a time limit, for one of any number of tasks. They take
@@ -171,7 +81,7 @@ impl Cluster {
             let _turn = tokio::select! {
                 biased;
                 // The receipt of a published task arrives by itself.
-                _ = author.receipts.wait(&task, |receipts| receipts.outcome) => None,
+                _ = submit::posted_outcome(&author, task) => None,
                 turn = author.follow_turns.acquire() => turn.ok(),
             };
 
@@ -213,49 +123,6 @@ impl Cluster {
         Ok(submit::waits(&self.link()?, task).await)
     }
 
-    /// Submits a task to a master and returns its record as soon as it has ended, or as it is after
-    /// `wait` (20 s at most). The fastest way to run a short task: one call, and no receipts to
-    /// sign. `timeout` is that of [`Cluster::submit`]. The task is
-    /// [transient](ipfs_kit_cluster::TaskSpec::transient_since).
-    ///
-    /// # Errors
-    /// As [`Cluster::submit`].
-    pub async fn submit_and_wait(
-        &self,
-        priority: u8,
-        kind: &str,
-        input: Option<Cid>,
-        params: BTreeMap<String, String>,
-        timeout: Duration,
-        wait: Duration,
-    ) -> Result<TaskRecord, ClusterError> {
-        let link = self.link()?;
-        link.clock.settled().await;
-
-        let spec = submit::spec(
-            &link,
-            priority,
-            kind,
-            input,
-            params,
-            timeout.max(MIN_TASK_LIFETIME),
-        );
-        let spec = Arc::new(spec.transient(link.log_ms()));
-        spec.check_shape()?;
-        self.hold_inputs(&spec).await?;
-
-        let author = &self.services()?.submitter;
-        let call = Call {
-            task: spec.id(),
-            spec,
-            wait_ms: Some(wait_ms(wait)),
-        };
-        batch_calls::enqueue(author, vec![call])
-            .remove(0)
-            .record(author, timeout)
-            .await
-    }
-
     /// The handlers that would run an author's tasks of a kind now: one for each version, the one
     /// with the most slots first.
     pub async fn handlers(
@@ -264,34 +131,6 @@ impl Cluster {
         author: PeerId,
     ) -> Result<Vec<HandlerInfo>, ClusterError> {
         self.ask(ask::Handlers(kind.into(), author)).await
-    }
-
-    /// Signs a task of this node whose deadline is `life` from now, but at least an hour.
-    pub async fn sign_task(
-        &self,
-        priority: u8,
-        kind: &str,
-        input: Option<Cid>,
-        params: BTreeMap<String, String>,
-        life: Duration,
-    ) -> Result<SignedSpec, ClusterError> {
-        let link = self.settled_services().await?.link.clone();
-        link.clock.settled().await;
-        submit::sign_with_priority(
-            &link,
-            priority,
-            kind,
-            input,
-            params,
-            life.max(MIN_TASK_LIFETIME),
-        )
-    }
-
-    /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for capacity.
-    pub async fn offer_task(&self, signed: &SignedSpec) -> Result<Submitted, ClusterError> {
-        let link = self.link()?;
-        signed.spec.check(&link.cluster, link.log_ms())?;
-        submit::offer(&self.services()?.submitter, signed, REQUEST_TIMEOUT).await
     }
 
     /// A page of the tasks in one state, in the order of their acceptance; `after` has the
@@ -349,27 +188,32 @@ impl Cluster {
         let life = timeout.max(Duration::from_millis(
             spec.not_after_ms.saturating_sub(accepted_ms),
         ));
-        let new = self
-            .sign_task(spec.priority, &spec.kind, spec.input, spec.params, life)
-            .await?;
+        let work = NewTask {
+            kind: spec.kind,
+            input: spec.input,
+            params: spec.params,
+            priority: spec.priority,
+        };
+        let new = self.spec(work, life).await?;
 
         let author = self.services()?.submitter.clone();
         let key = (task, life);
         let earlier = author.retries.lock().get(&key).cloned();
         let spent = match earlier {
-            Some(earlier) if self.is_spent(&earlier.spec).await? => Some(earlier.spec),
+            Some(earlier) if self.is_spent(&earlier).await? => Some(earlier),
             _ => None,
         };
 
         // A concurrent call may have chosen the task meanwhile.
-        let signed = {
+        let spec = {
             let mut retries = author.retries.lock();
-            if retries.peek(&key).map(|known| &known.spec) == spent.as_ref() {
+            if retries.peek(&key) == spent.as_ref() {
                 retries.pop(&key);
             }
             retries.get_or_insert(key, || new).clone()
         };
-        self.send_signed(signed, timeout).await
+        self.submit_spec(spec, OrderOptions::new(Via::Direct, timeout))
+            .await
     }
 
     /// Whether a repeated retry needs another task than that of `earlier`.

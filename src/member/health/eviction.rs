@@ -141,6 +141,7 @@ impl Monitor {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_cluster::state::TaskCommand;
     use std::{collections::BTreeMap, time::Duration};
 
     use test_support::poll;
@@ -214,11 +215,11 @@ mod tests {
             .await
             .unwrap()
             .id;
-        propose(Command::Assign {
-            task,
+        propose(Command::from(TaskCommand::Assign {
+            tasks: vec![task],
             node: runs,
             attempt: 1,
-        })
+        }))
         .await;
         for node in [holds, runs, first, second] {
             propose(Command::Lost { node }).await;

@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 use ipfs_kit_base::alongside;
 use ipfs_kit_cluster::{
     model::view::ShownState,
-    state::{Event, MAX_LIVE_TASKS, StateError, backups::LastBackup},
+    state::{Event, MAX_LIVE_TASKS, StateError, backups::LastBackup, tasks::Run},
 };
 
 use super::Monitor;
@@ -136,11 +136,12 @@ impl Monitor {
         let mut events = self.raft.events();
         loop {
             match events.recv().await {
-                Ok((_, Event::TaskEnded { id, state, .. })) => {
-                    if let Ok(Some(task)) = self.raft.state().task(&id) {
-                        let duration =
-                            Duration::from_millis(task.changed_ms.saturating_sub(task.accepted_ms));
-                        self.link.metrics.task_ended(state, duration);
+                Ok((_, Event::Tasks(event))) if event.run.status.state.is_final() => {
+                    let Run { batch, status, .. } = &event.run;
+                    let duration_ms = status.changed_ms.saturating_sub(batch.accepted_ms);
+                    for _ in 0..event.run.count() {
+                        let duration = Duration::from_millis(duration_ms);
+                        self.link.metrics.task_ended(status.state, duration);
                     }
                 }
                 Ok(_) | Err(RecvError::Lagged(_)) => {}

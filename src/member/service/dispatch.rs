@@ -44,21 +44,14 @@ impl Handler for Services {
             if !matches!(request, RpcRequest::Leave) {
                 upgrade::refuse_outdated(level)?;
             }
+            upgrade::refuse_old_task(&request)?;
             self.link.await_conversion().await?;
 
             // A future is as large as its largest branch, and is copied for each call, so the
             // frequent requests get boxed futures of their own.
             let answer = match (request, &self.master) {
-                (RpcRequest::Submit(spec), Some(master)) => {
-                    tasks::submit(&master.tasks, from, *spec).boxed().await
-                }
                 (RpcRequest::Batch(request), Some(master)) => {
                     batch_server::answer(&master.tasks, from, request)
-                        .boxed()
-                        .await
-                }
-                (RpcRequest::Run { spec, wait_ms }, Some(master)) => {
-                    tasks::run(&master.tasks, from, *spec, wait_ms.min(MAX_WAIT_MS))
                         .boxed()
                         .await
                 }
@@ -106,7 +99,7 @@ impl Handler for Services {
             .master
             .as_ref()
             .ok_or(ProposeError::NotLeader { leader: None });
-        Box::pin(async move { master?.tasks.propose(requests).await })
+        Box::pin(async move { master?.tasks.raft.propose(requests).await })
     }
 }
 
@@ -246,7 +239,7 @@ impl Services {
             }
             RpcRequest::Propose(requests) => {
                 ipfs_kit_pins::server::note_forwarded(pins, from.peer, &requests);
-                match tasks.propose(requests).await {
+                match raft.propose(requests).await {
                     Err(ProposeError::NotLeader { .. }) => Ok(link.redirect()),
                     replies => replies
                         .map(RpcResponse::Replies)

@@ -67,12 +67,12 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
     }
 
     // Only gossiped tasks have receipts on the topic; their outcomes came last.
-    let receipts_cache = &leecher.cluster.services().unwrap().submitter.receipts;
+    let receipts_cache = &leecher.cluster.services().unwrap().submitter.board;
     for id in &direct_ids[1..] {
-        assert_eq!(receipts_cache.get(id), TaskReceipts::default());
+        assert_eq!(receipts_cache.receipts(id), TaskReceipts::default());
     }
     assert!(
-        receipts_cache.get(&direct_ids[0]).outcome.is_some(),
+        receipts_cache.receipts(&direct_ids[0]).outcome.is_some(),
         "it was answered"
     );
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 6);
@@ -141,7 +141,7 @@ async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
     let ids: Vec<TaskId> = submitted.into_iter().map(|s| s.unwrap().id).collect();
 
     let state = master.cluster.raft().unwrap().state().clone();
-    let count = |of| state.tasks(Some(of), None, 100).unwrap().len();
+    let count = |of| state.tasks_in(of, None, 100).unwrap().len();
     poll("it has all it can run", async || {
         (worker.data.runs.load(Ordering::SeqCst) == 9).then_some(())
     })

@@ -500,9 +500,7 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let masters = masters().await;
     let [first, second, _] = &masters;
     let link = second.cluster.link().unwrap();
-    let signed = Box::new(
-        ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap(),
-    );
+    let signed = signed_noop(&link, 2 * TIMEOUT);
     let side = link.master.as_ref().unwrap();
     let task = signed.spec.id();
 
@@ -511,11 +509,7 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
         .services()
         .tasks
         .leader_task
-        .send(ipfs_kit_tasks::leader::LeaderMsg::Spec {
-            task,
-            signed,
-            masters_only: false,
-        })
+        .send(published(signed))
         .await
         .unwrap();
 

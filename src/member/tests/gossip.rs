@@ -32,8 +32,7 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
     ));
 
     let link = leecher.cluster.link().unwrap();
-    let signed =
-        ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+    let signed = signed_noop(&link, TIMEOUT);
     // The leecher uses the topic only and sends no request to a master.
     let calls = |kinds: &[&'static str]| {
         kinds
@@ -41,18 +40,15 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
             .map(|kind| master.cluster.inner.parts.metrics.calls(kind))
             .sum()
     };
-    let kinds = ["join", "submit", "propose", "status", "task", "outcome"];
+    let kinds = ["join", "batch", "propose", "status", "task", "outcome"];
     let before: u64 = calls(&kinds);
 
-    // Five concurrent submissions by gossip and RPC, before the spec is accepted.
-    let routes = [
-        (&leecher, Via::Gossip),
-        (&leecher, Via::Gossip),
-        (&worker, Via::Gossip),
-        (&worker, Via::Direct),
-    ];
-    let routes = routes.into_iter().chain([(&master, Via::Direct)]);
-    let sent = routes.map(|(node, via)| node.cluster.submit_signed(signed.clone(), via, TIMEOUT));
+    // Concurrent submissions, before the spec is accepted.
+    let routes = [(&leecher, Via::Gossip); 3];
+    let sent = routes.map(|(node, via)| {
+        node.cluster
+            .submit_spec(signed.spec.clone(), OrderOptions::new(via, TIMEOUT))
+    });
     let answers = futures::future::join_all(sent).await;
     let answers: Vec<Submitted> = answers.into_iter().map(Result::unwrap).collect();
 
@@ -83,18 +79,13 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
         (*state, *ran),
         (TaskState::Completed, Some(worker.net.local_peer()))
     );
-    // The worker's direct submission is the only request.
-    assert_eq!((calls(&["submit"]), calls(&kinds)), (1, before + 1));
+    assert_eq!(calls(&kinds), before);
 
     for _ in 0..2 {
-        for (node, via) in [
-            (&leecher, Via::Gossip),
-            (&worker, Via::Direct),
-            (&master, Via::Gossip),
-        ] {
-            let again = node
+        for via in [Via::Gossip, Via::Direct] {
+            let again = leecher
                 .cluster
-                .submit_signed(signed.clone(), via, TIMEOUT)
+                .submit_spec(signed.spec.clone(), OrderOptions::new(via, TIMEOUT))
                 .await
                 .unwrap();
             assert_eq!(again.id, first.id);
@@ -123,31 +114,40 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
+async fn an_outcome_is_published_where_its_spec_was_last_published() {
     let master = Node::founder().await;
-    let link = master.cluster.link().unwrap();
-    let author = master.cluster.services().unwrap().submitter.clone();
+    master.data.gate.send_replace(false);
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    let author = leecher.cluster.services().unwrap().submitter.clone();
+    let link = &author.link;
 
-    // Each wait is over before the usual repetition, after about two seconds. A stall may end it
-    // before the first publication too, so each attempt has a new task.
-    let wait = Duration::from_millis(1_500);
-    let mut awaited = Vec::new();
-    poll("an outcome is published", async || {
-        let signed =
-            ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT)
-                .unwrap();
-        let task = signed.spec.id();
-        awaited.push(task);
+    let [called, published] = [(); 2].map(|()| signed_noop(link, TIMEOUT));
+    for signed in [&called, &published] {
+        let options = OrderOptions::new(Via::Direct, TIMEOUT);
+        let submitted = leecher.cluster.submit_spec(signed.spec.clone(), options);
+        submitted.await.unwrap();
+    }
 
-        let _ = ipfs_kit_tasks::submit::outcome(&author, task, Some(signed), wait).await;
-        awaited
-            .iter()
-            .find_map(|task| author.receipts.get(task).outcome)
+    // The master notes each receipt that it signs for the topic of all members.
+    let leader = master.cluster.services().unwrap().submitter.clone();
+    let task = published.spec.id();
+    poll("the spec is published again", async || {
+        let payloads = Payload::pack(vec![published.clone()], random::u64);
+        let topic = tasks_topic(&link.cluster);
+        ipfs_kit_tasks::publisher::publish(link, &topic, payloads)
+            .await
+            .unwrap();
+        leader.board.receipts(&task).accepted
     })
     .await;
 
-    drop((author, link));
-    master.stop().await;
+    master.data.gate.send_replace(true);
+    ipfs_kit_tasks::submit::posted_outcome(&author, task).await;
+    master.cluster.ended_task(called.spec.id()).await.unwrap();
+    assert_eq!(author.board.receipts(&called.spec.id()).outcome, None);
+
+    drop((author, leader));
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,16 +157,15 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
     master.data.gate.send_replace(false);
     let leecher = Node::joined(&master, Role::Leecher).await;
     let link = leecher.cluster.link().unwrap();
-    let sign =
-        |life| ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), life).unwrap();
+    let sign = |life| signed_noop(&link, life);
     let late = sign(Duration::from_secs(1));
     let known = sign(Duration::from_secs(20));
     let fresh = sign(10 * TIMEOUT);
 
     // A direct submission has no receipts on the topic.
-    let task = master
+    let task = leecher
         .cluster
-        .submit_signed(known.clone(), Via::Direct, TIMEOUT)
+        .submit_spec(known.spec.clone(), OrderOptions::new(Via::Direct, TIMEOUT))
         .await
         .unwrap()
         .id;
@@ -184,14 +183,14 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
             .publish(&topic, Payload::pack(specs.clone(), random::u64).remove(0))
             .await
             .ok()?;
-        let receipts = &leecher.cluster.services().unwrap().submitter.receipts;
+        let receipts = &leecher.cluster.services().unwrap().submitter.board;
         receipts
-            .get(&fresh.spec.id())
+            .receipts(&fresh.spec.id())
             .accepted
-            .and(receipts.get(&task).outcome)
+            .and(receipts.receipts(&task).outcome)
     });
 
-    let outcome = outcome.await.body;
+    let outcome = outcome.await.body().clone();
     assert!(
         matches!(
             outcome,
@@ -264,8 +263,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
     }
 
     let link = leecher.cluster.link().unwrap();
-    let honest =
-        || ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+    let honest = || signed_noop(&link, TIMEOUT);
     let own = || TaskSpec {
         author: net.local_peer(),
         ..honest().spec
@@ -338,24 +336,20 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         seen(MessageVerdict::Ignored),
     );
     assert_eq!(verdicts, (1, 0, 0), "the master received nothing else");
-    assert_eq!(state.tasks(None, None, 10).unwrap().len(), 1);
+    assert_eq!(all_tasks(&state).len(), 1);
     assert!(!net.peers().is_connected(&master.net.local_peer()));
 
     // An RPC to the master is refused as well.
-    for (certificate, kind) in [
-        (None, Kind::Denied),
-        (Some(link.certificate()), Kind::Timeout),
-    ] {
-        let call = rpc::Call {
-            certificate,
-            ask: rpc::RpcRequest::Submit(Box::new(expired.clone())),
-        };
-        let error = rpc::call(&leecher.net, master.net.local_peer(), &call, TIMEOUT)
-            .await
-            .unwrap_err();
-        assert_eq!(error.kind(), kind, "{error}");
-    }
-    assert_eq!(state.tasks(None, None, 10).unwrap().len(), 1);
+    let call = |certificate| rpc::Call {
+        certificate,
+        ask: rpc::RpcRequest::Batch(BatchRequest::Submit(vec![expired.spec.clone()])),
+    };
+    let peer = master.net.local_peer();
+    let error = rpc::call(&leecher.net, peer, &call(None), TIMEOUT).await;
+    assert_eq!(error.unwrap_err().kind(), Kind::Denied);
+    let answer = rpc::call(&leecher.net, peer, &call(Some(link.certificate())), TIMEOUT).await;
+    assert_eq!(refusal_in(answer.unwrap()), Some(Kind::Timeout));
+    assert_eq!(all_tasks(&state).len(), 1);
 
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     stop_all([leecher, master]).await;
@@ -366,14 +360,7 @@ async fn specs_of_a_removed_member_are_not_accepted() {
     let master = Node::founder().await;
     let removed = Node::joined(&master, Role::Worker).await;
     let leecher = Node::joined(&master, Role::Leecher).await;
-    let signed = ipfs_kit_tasks::submit::sign(
-        &removed.cluster.link().unwrap(),
-        "noop",
-        None,
-        BTreeMap::new(),
-        TIMEOUT,
-    )
-    .unwrap();
+    let signed = signed_noop(&removed.cluster.link().unwrap(), TIMEOUT);
     let id = signed.spec.id();
 
     master
@@ -391,11 +378,16 @@ async fn specs_of_a_removed_member_are_not_accepted() {
     own().await;
 
     // The leader sees the spec before the later ones.
-    tokio::select! {
-        biased;
-        sent = leecher.cluster.submit_signed(signed, Via::Gossip, TIMEOUT) => panic!("{sent:?}"),
-        _ = async { (own().await, own().await) } => {}
-    }
+    let link = leecher.cluster.link().unwrap();
+    let payloads = Payload::pack(vec![signed], random::u64);
+    let topic = tasks_topic(&link.cluster);
+    assert!(
+        ipfs_kit_tasks::publisher::publish(&link, &topic, payloads)
+            .await
+            .unwrap()
+    );
+    own().await;
+    own().await;
 
     assert!(matches!(
         master.cluster.task(id).await,

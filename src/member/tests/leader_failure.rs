@@ -84,7 +84,7 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     for master in &masters {
         let state = master.cluster.raft().unwrap().state().clone();
         let caught_up = async || {
-            let records = state.tasks(None, None, 1_000).unwrap();
+            let records = all_tasks(&state);
             let completed = records
                 .iter()
                 .filter(|r| r.state == TaskState::Completed)

@@ -140,16 +140,7 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
     let [dropped, taken] = specs.each_ref().map(|signed| signed.spec.id());
     let leader = master.services().tasks.leader_task.clone();
     for signed in specs {
-        assert!(
-            leader
-                .send(ipfs_kit_tasks::leader::LeaderMsg::Spec {
-                    task: signed.spec.id(),
-                    signed: Box::new(signed),
-                    masters_only: false
-                })
-                .await
-                .is_ok()
-        );
+        leader.send(published(signed)).await.unwrap();
     }
 
     poll("the other one's task is accepted", async || {

@@ -54,7 +54,16 @@ use ipfs_kit_net::{Class, MemoryDhtStore, Net, NetOptions};
 
 pub(crate) use self::node::Node;
 use self::node::*;
+use ipfs_kit_cluster::{
+    TaskId,
+    link::batch_messages::{BatchRequest, TaskAnswer},
+    model::SignedSpec,
+    state::tasks::Audience,
+};
+use ipfs_kit_tasks::leader::{LeaderMsg, Source, Submission};
+
 use super::*;
+use crate::batches::{NewTask, OrderOptions};
 
 /// Raft timers with which a leader outlasts the stalls of a busy machine.
 const STEADY: Timing = Timing {
@@ -401,4 +410,37 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
         .await
         .unwrap();
     stop_all([worker, master]).await;
+}
+
+/// A signed task of the kind `noop`, as a program without a daemon publishes it.
+fn signed_noop(link: &Link, life: Duration) -> SignedSpec {
+    let spec = ipfs_kit_tasks::submit::specs(link, vec![NewTask::of_kind("noop")], life).remove(0);
+    spec.sign(link.certificate(), link.repo.keypair()).unwrap()
+}
+
+/// The records of all tasks, by id.
+fn all_tasks(state: &ipfs_kit_cluster::raft::State) -> Vec<TaskRecord> {
+    let of_state = |of| state.tasks_in(of, None, usize::MAX).unwrap();
+    let mut all = TaskState::ALL.map(of_state).concat();
+    all.sort_by_key(|record| record.id);
+    all
+}
+
+/// The kind of error with which the response to a batch refuses its first task.
+fn refusal_in(response: rpc::RpcResponse) -> Option<Kind> {
+    match response {
+        rpc::RpcResponse::Batch(batch) => match &batch.tasks[0] {
+            TaskAnswer::Error(error) => Some(error.kind),
+            _ => None,
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The message that a master's leader task gets for a published spec.
+fn published(signed: SignedSpec) -> LeaderMsg {
+    LeaderMsg::Submit(Submission {
+        specs: vec![(signed.spec.id(), signed.spec)],
+        source: Source::Published(Audience::Everyone, Box::new(signed.certificate)),
+    })
 }

@@ -19,21 +19,18 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
 
     // Without retries, and more than the streams that a leecher may open at once.
     let run = async |_| {
-        let signed =
-            ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+        let signed = signed_noop(&link, TIMEOUT);
         let task = signed.spec.id();
-        for request in [
-            RpcRequest::Submit(Box::new(signed)),
-            RpcRequest::Outcome {
-                task,
-                wait_ms: 20_000,
-            },
-        ] {
-            let response = link.call(peer, request, TIMEOUT).await.unwrap();
-            assert!(
-                matches!(response, RpcResponse::Receipt(receipt) if receipt.body.task() == task)
-            );
-        }
+        let submit = RpcRequest::Batch(BatchRequest::Submit(vec![signed.spec]));
+        assert_eq!(
+            refusal_in(link.call(peer, submit, TIMEOUT).await.unwrap()),
+            None
+        );
+
+        let wait_ms = 20_000;
+        let outcome = link.call(peer, RpcRequest::Outcome { task, wait_ms }, TIMEOUT);
+        let response = outcome.await.unwrap();
+        assert!(matches!(response, RpcResponse::Receipt(receipt) if receipt.body.task() == task));
     };
     join_all((0..200).map(run)).await;
     assert_eq!(master.data.runs.load(Ordering::SeqCst), 200);
@@ -163,8 +160,8 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
                 .services()
                 .unwrap()
                 .submitter
-                .receipts
-                .get(&ended.id)
+                .board
+                .receipts(&ended.id)
                 .accepted,
             None,
             "it needed no receipt"
@@ -186,44 +183,33 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
     let link = leecher.cluster.link().unwrap();
     let peer = master.net.local_peer();
     let call = async |spec| {
-        link.call(
-            peer,
-            RpcRequest::Run {
-                spec: Box::new(spec),
-                wait_ms: 20_000,
-            },
-            TIMEOUT,
-        )
-        .await
+        let run = BatchRequest::Run {
+            specs: vec![spec],
+            wait_ms: 20_000,
+        };
+        link.call(peer, RpcRequest::Batch(run), TIMEOUT)
+            .await
+            .unwrap()
     };
-    let spec = ipfs_kit_tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT)
-        .unwrap()
-        .spec;
+    let spec = signed_noop(&link, TIMEOUT).spec;
 
-    assert_eq!(
-        call(TaskSpec {
-            author: peer,
-            ..spec.clone()
-        })
-        .await
-        .unwrap_err()
-        .kind(),
-        Kind::Denied
-    );
-    assert!(
-        call(TaskSpec {
-            not_after_ms: 1,
-            ..spec.clone()
-        })
-        .await
-        .is_err()
-    );
+    let foreign = TaskSpec {
+        author: peer,
+        ..spec.clone()
+    };
+    assert_eq!(refusal_in(call(foreign).await), Some(Kind::Denied));
+    let late = TaskSpec {
+        not_after_ms: 1,
+        ..spec.clone()
+    };
+    assert_eq!(refusal_in(call(late).await), Some(Kind::Timeout));
 
     for _ in 0..2 {
-        let response = call(spec.clone()).await.unwrap();
-        assert!(
-            matches!(response, RpcResponse::Task(Some(record)) if record.state == TaskState::Completed)
-        );
+        let response = call(spec.clone()).await;
+        assert!(matches!(
+            response,
+            RpcResponse::Batch(batch) if matches!(batch.tasks[..], [TaskAnswer::Progress(_)])
+        ));
     }
     assert_eq!(
         master.data.runs.load(Ordering::SeqCst),

@@ -25,7 +25,7 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
     master.cluster.init().await.unwrap();
     let ids = submit(&master, MANY).await;
     let state = master.cluster.raft().unwrap().state().clone();
-    let count = |of| state.tasks(Some(of), None, MANY).unwrap().len();
+    let count = |of| state.tasks_in(of, None, MANY).unwrap().len();
 
     let stalled = Node::start().await;
     stalled.data.stall_after.store(300, Ordering::SeqCst);
@@ -41,7 +41,7 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
 
     poll("a prefetched task is not said to run", async || {
         let task = state
-            .tasks(Some(TaskState::Assigned), None, MANY)
+            .tasks_in(TaskState::Assigned, None, MANY)
             .unwrap()
             .pop()?
             .id;

@@ -52,19 +52,15 @@ async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
 #[ignore = "slow; .ci/run long runs it"]
 async fn explain_names_the_quota_that_has_refused_a_published_task() {
     let (master, leecher) = at_quota().await;
-    let signed = ipfs_kit_tasks::submit::sign(
-        &leecher.cluster.link().unwrap(),
-        "noop",
-        None,
-        [].into(),
-        TIMEOUT,
-    )
-    .unwrap();
+    let signed = signed_noop(&leecher.cluster.link().unwrap(), TIMEOUT);
 
     poll("the reason", async || {
         leecher
             .cluster
-            .submit_signed(signed.clone(), Via::Gossip, Duration::from_secs(1))
+            .submit_spec(
+                signed.spec.clone(),
+                OrderOptions::new(Via::Gossip, Duration::from_secs(1)),
+            )
             .await
             .unwrap_err();
         let error = master
@@ -82,17 +78,10 @@ async fn explain_names_the_quota_that_has_refused_a_published_task() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() {
     let (master, leecher) = at_quota().await;
-    let signed = ipfs_kit_tasks::submit::sign(
-        &leecher.cluster.link().unwrap(),
-        "noop",
-        None,
-        [].into(),
-        TIMEOUT,
-    )
-    .unwrap();
+    let signed = signed_noop(&leecher.cluster.link().unwrap(), TIMEOUT);
     let task = signed.spec.id();
 
-    let calls = || master.cluster.inner.parts.metrics.calls("submit");
+    let calls = || master.cluster.inner.parts.metrics.calls("batch");
     let before = calls();
     let cut = async {
         poll("it was refused", async || {
@@ -102,9 +91,10 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
         master.net.peers().block(leecher.net.local_peer());
     };
     let (sent, ()) = tokio::join!(
-        leecher
-            .cluster
-            .submit_signed(signed, Via::Direct, Duration::from_secs(6)),
+        leecher.cluster.submit_spec(
+            signed.spec.clone(),
+            OrderOptions::new(Via::Direct, Duration::from_secs(6))
+        ),
         cut
     );
 
@@ -122,8 +112,7 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
     use ipfs_kit_tasks::topics::{Payload, tasks_topic};
     let (master, leecher) = at_quota().await;
     let author = leecher.cluster.services().unwrap().submitter.clone();
-    let sign =
-        |life| ipfs_kit_tasks::submit::sign(&author.link, "noop", None, [].into(), life).unwrap();
+    let sign = |life| signed_noop(&author.link, life);
     let topic = tasks_topic(&author.link.cluster);
     let publish = async |specs| {
         author
@@ -138,7 +127,7 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
             publish(vec![signed.clone()])
                 .await
                 .ok()
-                .and(author.receipts.refusal(&signed.spec.id()))
+                .and(author.board.refusal(&signed.spec.id()))
         };
         poll("the refusal", refused).await.kind
     };
@@ -171,7 +160,7 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
 
     let refused = many
         .iter()
-        .filter_map(|signed| author.receipts.refusal(&signed.spec.id()))
+        .filter_map(|signed| author.board.refusal(&signed.spec.id()))
         .count() as u128;
     assert!(
         refused <= 41 + began.elapsed().as_millis() / 100,

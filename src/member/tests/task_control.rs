@@ -198,10 +198,7 @@ async fn a_worker_that_is_about_to_stop_does_not_use_up_the_last_attempt_of_a_ta
         })
         .await;
         if attempt < state::MAX_ATTEMPTS {
-            let expire = state::Command::Expire {
-                leases: vec![(task, record().fence.unwrap())],
-                tasks: Vec::new(),
-            };
+            let expire = state::TaskCommand::Expire(vec![(task, record().fence.unwrap())]).into();
             master
                 .cluster
                 .link()

@@ -58,7 +58,7 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
         error.contains("did you mean 'noop'?") && error.contains("noop, own"),
         "{error}"
     );
-    assert_eq!(leecher.cluster.task(task).await.unwrap().attempts, 1);
+    assert_eq!(leecher.cluster.task(task).await.unwrap().attempts, 0);
     assert_eq!(
         worker.data.runs.load(Ordering::SeqCst) + master.data.runs.load(Ordering::SeqCst),
         2

@@ -7,14 +7,12 @@ async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
     let mut ids = Vec::new();
     for _ in 0..count {
         let cluster = &node.cluster;
-        let sent = cluster.submit_with_priority(
+        let task = NewTask {
             priority,
-            "noop",
-            None,
-            BTreeMap::new(),
-            Via::Direct,
-            TIMEOUT,
-        );
+            ..NewTask::of_kind("noop")
+        };
+        let spec = cluster.spec(task, TIMEOUT).await.unwrap();
+        let sent = cluster.submit_spec(spec, OrderOptions::new(Via::Direct, TIMEOUT));
         ids.push(sent.await.unwrap().id);
     }
     ids

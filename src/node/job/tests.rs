@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use ipfs_kit_base::{Role, dag::read::DirEntry};
 use ipfs_kit_cluster::{
     BoxFuture, TaskId, TaskState, Via,
-    state::{Command, Request},
+    state::{Command, Request, TaskCommand},
 };
 use ipfs_kit_config::Config;
 use ipfs_kit_ipfs::content::AddOptions;
@@ -352,16 +352,6 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
     let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
 
-    poll("records can be pruned", async || {
-        cluster
-            .submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT)
-            .await
-            .unwrap();
-        let state = cluster.raft().unwrap().state().clone();
-        state.can_prune(u64::MAX).unwrap().then_some(())
-    })
-    .await;
-
     let mut running = Box::pin(node.run_job(&job, &progress));
     let (task, open) = tokio::select! {
         output = &mut running => panic!("{output:?}"),
@@ -377,10 +367,11 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
     cluster.set_time_skipped(HOUR_MS / 10);
     poll("it is pruned", async || {
         // A leader proposes this by itself only when it has very many records.
-        let prune = Request::once(Command::Prune {
+        let prune = Request::once(Command::from(TaskCommand::Prune {
             authors: vec![author],
-            results: true,
-        });
+            keep: 0,
+            failed: false,
+        }));
         cluster.raft().unwrap().propose(vec![prune]).await.unwrap();
         cluster.task(task).await.err()
     })

@@ -6,9 +6,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use ipfs_kit_base::{NodeId, Role};
 use ipfs_kit_cluster::{
     membership::detector::MemberHealth,
-    model::{MemberState, Outcome, TaskId, TaskRecord},
-    raft::{ProposeError, Raft},
-    state::{Command, Reply, Request},
+    model::{MemberState, TaskId},
+    state::TaskCommand,
 };
 
 use super::{
@@ -139,60 +138,29 @@ impl Leader {
         Some(kinds::unknown(kind, &known))
     }
 
-    /// Fails an accepted task that no member runs: this master assigns it to itself, so that the
-    /// log records the reason. Returns false if this master cannot do that now.
-    pub(super) fn fail_task(&mut self, record: &TaskRecord, reason: String) -> bool {
-        let Some(node) = self.link.node.filter(|node| !self.draining.contains(node)) else {
-            return false;
-        };
+    /// Fails accepted tasks that no member can run. Returns false if the leader is too busy now.
+    pub(super) fn fail_tasks(&mut self, tasks: &[TaskId], error: String) -> bool {
         if self.work() >= MAX_WORK / 2 {
             return false;
         }
 
-        let task = record.id;
-        let attempt = record.attempts + 1;
-        let raft = self.raft.clone();
-        self.pending.take(task, node);
+        let tasks = tasks.to_vec();
+        for task in &tasks {
+            self.pending.forget(task);
+        }
+        self.pending.in_flight.extend(&tasks);
+
+        let proposal = self.propose_tasks(TaskCommand::Fail {
+            tasks: tasks.clone(),
+            error,
+        });
         self.start(async move {
-            // On an error the task returns when its lease expires, or with the next refill.
-            if let Err(e) = assign_and_fail(&raft, task, node, attempt, reason).await {
-                debug!(%task, "failed to end a task that no member can run: {e}");
+            // After an error the tasks return with the next refill.
+            if let Err(e) = proposal.await {
+                debug!("failed to end tasks that no member can run: {e}");
             }
-            Completion::Refused(task)
+            Completion::Failed(tasks)
         });
         true
     }
-}
-
-/// Commits an attempt on `node`, and then its permanent failure with `message`.
-async fn assign_and_fail(
-    raft: &Raft,
-    task: TaskId,
-    node: NodeId,
-    attempt: u32,
-    message: String,
-) -> Result<(), ProposeError> {
-    let assign = Command::Assign {
-        task,
-        node,
-        attempt,
-    };
-    let replies = raft.propose(vec![Request::once(assign)]).await?;
-    let Some(&Reply::Assigned { fence, .. }) = replies.first() else {
-        return Ok(());
-    };
-
-    let outcome = Outcome::Failure {
-        message,
-        retryable: false,
-    };
-    let complete = Command::Complete {
-        task,
-        fence,
-        node,
-        outcome,
-        holders: Vec::new(),
-    };
-    raft.propose(vec![Request::once(complete)]).await?;
-    Ok(())
 }

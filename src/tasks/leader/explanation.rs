@@ -1,6 +1,6 @@
 //! Explains to a user why a task runs where it does, or what keeps each member from running it.
 
-use ipfs_kit_base::{Role, time, units::plural};
+use ipfs_kit_base::{NodeId, Role, time, units::plural};
 use ipfs_kit_cluster::{
     local::boot_ms,
     model::{
@@ -19,14 +19,15 @@ impl Leader {
     /// Explains why a task was assigned to its worker, or why it has none; `None` when there is no
     /// such task.
     pub(super) fn explain(&mut self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
-        let Some(record) = self.raft.state().task(task)? else {
+        let Some(run) = self.raft.state().run_of(task)? else {
             return Ok(None);
         };
+        let record = run.first();
 
         let mut members = Vec::new();
         let reason = match (record.state, record.worker) {
             (TaskState::Pending, _) => {
-                members = self.fits(&record)?;
+                members = self.fits(&record, &run.detail.tried)?;
                 self.pending_reason(task)
                     .unwrap_or_else(|| "it is about to be assigned".into())
             }
@@ -65,12 +66,11 @@ impl Leader {
             record.state
         );
 
-        let failures = self.raft.state().task_failures(task)?;
         Ok(Some(TaskExplanation {
             state: record.state,
             reason,
             members,
-            failures,
+            failures: run.failures(),
         }))
     }
 
@@ -89,11 +89,10 @@ impl Leader {
     }
 
     /// The reasons for and against each member.
-    fn fits(&self, record: &TaskRecord) -> Result<Vec<MemberFit>, StateError> {
+    fn fits(&self, record: &TaskRecord, tried: &[NodeId]) -> Result<Vec<MemberFit>, StateError> {
         let kind = &record.spec.kind;
         let now = boot_ms();
         let needs = Needs::of(&record.spec.params).unwrap_or_default();
-        let tried = self.raft.state().task_tried(&record.id)?;
         let runs_on_workers = self.runs_on_workers(kind);
 
         let note = |member: &Member| {

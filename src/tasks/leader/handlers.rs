@@ -5,7 +5,7 @@ use ipfs_kit_base::{Kind, PeerId, Role};
 use ipfs_kit_cluster::{
     local::boot_ms,
     model::{
-        ClusterError, TaskRecord,
+        ClusterError, TaskSpec,
         alerts::{self, Alert},
         handlers::{self, OTHER_VERSION, SENT_KIND},
         refused,
@@ -62,24 +62,28 @@ impl Leader {
     }
 
     /// The error for a task that requires a version of its handler that no member has any more.
-    pub(super) fn missing_version_error(&self, record: &TaskRecord) -> Option<String> {
-        let feature = handlers::version_feature(handlers::required_version(&record.spec.params)?);
+    pub(super) fn missing_version_error(
+        &self,
+        spec: &TaskSpec,
+        accepted_ms: u64,
+    ) -> Option<String> {
+        let feature = handlers::version_feature(handlers::required_version(&spec.params)?);
         let offer = Offer::Feature(&feature).to_string();
         // Masters run tasks only while no worker can.
-        let is_offered = if self.runs_on_workers(&record.spec.kind) {
+        let is_offered = if self.runs_on_workers(&spec.kind) {
             self.view.is_offered_by(Role::Worker, &offer)
         } else {
             self.view.is_offered(&offer)
         };
 
         let is_missing = !is_offered
-            && self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_TIMEOUT_MS
-            && self.runs(&record.spec.kind)
+            && self.raft.now_ms().saturating_sub(accepted_ms) >= ANNOUNCE_TIMEOUT_MS
+            && self.runs(&spec.kind)
             && self.absent_workers(boot_ms()) != AbsentWorkers::Returning;
         is_missing.then(|| {
             format!(
                 "{OTHER_VERSION}: no connected member has that version of '{}'",
-                record.spec.kind
+                spec.kind
             )
         })
     }
@@ -105,7 +109,7 @@ impl Leader {
             .values()
             .filter_map(suspension)
             .chain((!missing.is_empty()).then(|| alerts::missing_kinds(&missing)))
-            .chain(self.retention.problem())
+            .chain(self.history_problem())
             .collect()
     }
 }

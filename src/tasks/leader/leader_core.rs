@@ -9,20 +9,19 @@ use std::{
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use lru::LruCache;
 use parking_lot::MutexGuard;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
-use ipfs_kit_base::{Cid, HasKind, Kind, NodeId, PeerId, Role};
+use ipfs_kit_base::{Cid, NodeId, PeerId, Role};
 use ipfs_kit_cluster::{
     link::{Link, session::ToWorker},
     local::{boot_ms, options::DataPlane},
     membership::Members,
-    model::{
-        Fence, Member, MemberState, Needs, ReceiptBody, TaskId, TaskSpec, TaskState,
-        spec::{IN_JOB, RETRY},
-        view::Via,
-    },
+    model::{Fence, Member, MemberState, TaskId, TaskState},
     raft::{ProposeError, Raft},
-    state::{Command, Event, Reply, StateError},
+    state::{
+        Command, Event, Reply, StateError, TaskCommand,
+        tasks::{Audience, BatchId, Run},
+    },
 };
 
 use super::{
@@ -31,12 +30,12 @@ use super::{
     holders::{MAX_ASKED, RecentHolders},
     member_view::MemberView,
     queue::PendingTasks,
-    quota::Quota,
     receipts::Notice,
     reservations::Reservations,
     retention::Retention,
-    slots::Slots,
-    submission::{Submission, Submissions},
+    round::Choice,
+    slots::{Demand, Slots},
+    submission::Proposed,
 };
 use crate::{
     TaskServer,
@@ -45,10 +44,9 @@ use crate::{
     offer::{Offer, STOPPING},
     plan::{
         lease::{self, Leases},
-        prefetch::{PREFETCHES, Prefetch, RequeueCause},
+        prefetch::{PREFETCHES, Prefetch},
         reliability::Reliability,
     },
-    topics::Audience,
 };
 
 /// The maximum number of concurrent proposals and other background work; specs beyond it are
@@ -63,28 +61,21 @@ const PAGE_SIZE: usize = 1_000;
 pub(super) enum Completion {
     /// Whether a majority confirmed the leadership.
     Confirmed(bool),
-    /// Specs were proposed.
-    Submitted(Vec<Submission>, Result<Vec<Reply>, ProposeError>),
+    /// A batch was proposed.
+    Submitted(Box<Proposed>, Result<Reply, ProposeError>),
     /// Assignments were proposed.
-    Assigned(Vec<TaskId>, Result<Vec<Reply>, ProposeError>),
+    Assigned(Vec<Choice>, Result<Vec<Reply>, ProposeError>),
     /// Leases and tasks were expired.
     Expired,
     /// The attempts of a member that stops were ended.
     Returned,
-    /// Old records were deleted.
-    Forgotten,
-    /// Task records were pruned; if the state is still full, the authors to refuse.
-    Pruned(Option<Vec<PeerId>>),
-    /// The unfinished tasks of each author.
-    Counted(HashMap<PeerId, u64>),
-    /// A task of a kind that no member runs was failed, or is left to the next refill.
-    Refused(TaskId),
+    /// Records were dropped or converted.
+    LookedAfterRecords,
+    /// Tasks that no member can run were failed, or are left to the next refill.
+    Failed(Vec<TaskId>),
     /// The sizes of these tasks' inputs.
     Sized(Vec<TaskId>, Vec<Option<u64>>),
 }
-
-/// Carries the reply to a submitter.
-pub(super) type SubmitReply = oneshot::Sender<Result<Reply, ProposeError>>;
 
 /// The session of a worker or a master.
 pub(super) struct MemberSession {
@@ -117,7 +108,7 @@ impl MemberSession {
     }
 
     /// Whether the member queues the attempts beyond its capacity.
-    fn prefetches(&self) -> bool {
+    pub(super) fn prefetches(&self) -> bool {
         self.offers()
             .any(|offer| offer == Offer::Feature(PREFETCHES))
     }
@@ -133,8 +124,8 @@ pub(super) struct Leader {
     /// The queue of receipts and refusals to publish.
     pub notices: mpsc::Sender<Notice>,
     pub sessions: BTreeMap<NodeId, MemberSession>,
-    /// The sum of the capacities of the workers in `sessions`.
-    pub worker_slots: u64,
+    /// The sum of the capacities in `sessions`, of the workers and of the masters.
+    pub slots_by_role: HashMap<Role, u64>,
     /// The members that have opened a session since the queued tasks' holders were asked.
     pub new_sessions: BTreeSet<NodeId>,
     pub view: MemberView,
@@ -145,13 +136,10 @@ pub(super) struct Leader {
     pub next_guess: NodeId,
     pub heartbeats: Arc<Heartbeats>,
     pub reservations: Reservations,
-    pub submissions: Submissions,
     pub pending: PendingTasks,
     /// Deadlines of tasks that have not ended: (milliseconds since 1970, task).
     pub deadlines: BTreeSet<(u64, TaskId)>,
-    /// How the tasks that this leader proposed were submitted, until they end.
-    pub submitted_via: HashMap<TaskId, Via>,
-    /// The receivers of the receipts of tasks that were submitted by gossip.
+    /// The unfinished tasks that were published again for another audience than that of their batch.
     pub audiences: HashMap<TaskId, Audience>,
     /// The rate limit on refusals for each author. The bucket of this master's own id limits their
     /// total.
@@ -161,7 +149,8 @@ pub(super) struct Leader {
     pub draining: BTreeSet<NodeId>,
     /// Members that have announced their shutdown, until their next session.
     pub stopped: BTreeSet<NodeId>,
-    pub quota: Quota,
+    /// The setting `tasks.per_author`, if it has been read since settings last changed.
+    pub quota: Option<u64>,
     pub retention: Retention,
     pub reliability: Reliability,
     pub prefetch: Prefetch,
@@ -172,9 +161,8 @@ pub(super) struct Leader {
     pub ready: bool,
     /// Whether a proposal that expires leases and tasks is in progress.
     pub expiring: bool,
-    /// Whether old records are being deleted.
-    pub forgetting: bool,
-    pub last_forget_ms: u64,
+    /// Whether tasks wait for an upgrade. Attempts go on, but no lease or task expires.
+    pub is_paused: bool,
     /// [`Members::own_delay_ms`] at the last tick.
     pub own_delay_ms: Option<u64>,
     pub last_refill_ms: u64,
@@ -191,7 +179,7 @@ impl Leader {
             placed_on: server.placed_on.clone(),
             notices,
             sessions: BTreeMap::new(),
-            worker_slots: 0,
+            slots_by_role: HashMap::new(),
             new_sessions: BTreeSet::new(),
             view: MemberView::default(),
             slots: Slots::default(),
@@ -199,26 +187,23 @@ impl Leader {
             author_holders: RecentHolders::new(),
             next_guess: NodeId(0),
             heartbeats: Arc::default(),
-            submissions: Submissions::default(),
             pending: PendingTasks::default(),
             deadlines: BTreeSet::new(),
-            submitted_via: HashMap::new(),
             audiences: HashMap::new(),
             refusals: Buckets::default(),
             reservations: Reservations::default(),
             refused_specs: LruCache::new(MAX_REFUSED_SPECS),
             draining: BTreeSet::new(),
             stopped: BTreeSet::new(),
-            quota: Quota::default(),
-            retention: Retention::default(),
+            quota: None,
+            retention: Retention::new(boot_ms()),
             reliability: Reliability::default(),
             prefetch: Prefetch::default(),
             ticks: 0,
             confirming: false,
             ready: false,
             expiring: false,
-            forgetting: false,
-            last_forget_ms: boot_ms(),
+            is_paused: true,
             own_delay_ms: None,
             last_refill_ms: 0,
             work: FuturesUnordered::new(),
@@ -236,9 +221,9 @@ impl Leader {
         }
     }
 
-    /// How much background work is running; each new task counts.
+    /// How much background work is running.
     pub(super) fn work(&self) -> usize {
-        self.work.len() + self.submissions.len()
+        self.work.len()
     }
 
     /// Starts background work, whose result goes to [`Leader::handle_completion`].
@@ -252,6 +237,24 @@ impl Leader {
     ) -> impl Future<Output = Result<Vec<Reply>, ProposeError>> + Send + use<> {
         let raft = self.raft.clone();
         async move { raft.propose_all(commands).await }
+    }
+
+    pub(super) fn propose_tasks(
+        &self,
+        command: TaskCommand,
+    ) -> impl Future<Output = Result<Reply, ProposeError>> + Send + use<> {
+        let proposal = self.propose(vec![command.into()]);
+        async move { proposal.await?.pop().ok_or(ProposeError::Timeout) }
+    }
+
+    /// Resumes the tasks, if their upgrade has ended.
+    pub(super) fn check_pause(&mut self) {
+        if matches!(self.raft.state().are_tasks_paused(), Ok(false)) {
+            self.is_paused = false;
+            if self.ready {
+                self.reload();
+            }
+        }
     }
 
     /// Confirms with a majority that this master still leads.
@@ -281,13 +284,11 @@ impl Leader {
 
     fn read_state(&mut self) -> Result<(), StateError> {
         let state = self.raft.state().clone();
-        self.submitted_via.retain(|task, _| {
-            state
-                .task(task)
-                .is_ok_and(|r| r.is_none_or(|r| !r.state.is_final()))
-        });
-        self.audiences
-            .retain(|task, _| self.submitted_via.contains_key(task));
+        self.is_paused = state.are_tasks_paused()?;
+        self.quota = None;
+        self.audiences.retain(
+            |task, _| matches!(state.task(task), Ok(Some(record)) if !record.state.is_final()),
+        );
         self.deadlines.clear();
 
         // Attempts whose end was missed must not count as load for ever.
@@ -297,8 +298,8 @@ impl Leader {
                 .is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending))
         });
         self.reservations
-            .retain(|task| self.pending.in_flight.contains_key(task));
-        self.pending.cursor = None;
+            .retain(|task| self.pending.in_flight.contains(task));
+        self.pending.cursor = BatchId::default();
 
         let members = state.members()?;
         let current = BTreeSet::from_iter(members.iter().map(|member| member.node));
@@ -324,14 +325,18 @@ impl Leader {
         let mut attempts = Vec::new();
         let mut after = None;
         loop {
-            let page = state.tasks(Some(TaskState::Assigned), after.as_ref(), PAGE_SIZE)?;
+            let page = state.tasks_in(TaskState::Assigned, after, PAGE_SIZE)?;
             let Some(last) = page.last() else { break };
-            after = Some(last.id);
+            after = Some((last.accepted_index, last.id));
+
+            for run in state.runs_of(page.iter().map(|record| record.id))? {
+                self.watch_deadlines(&run);
+            }
             for record in page {
                 if let (Some(fence), Some(node)) = (record.fence, record.node) {
                     attempts.push((record.id, fence, node));
-                    self.reserve(record.id, node, &record.spec);
-                    self.deadlines.insert((record.spec.not_after_ms, record.id));
+                    let demand = Demand::of(&record.spec);
+                    self.reservations.reserve(record.id, node, &demand);
                 }
             }
         }
@@ -369,69 +374,19 @@ impl Leader {
                     self.reload();
                 }
             }
-            Completion::Submitted(submissions, replies) => self.submitted(submissions, replies),
-            Completion::Assigned(tasks, replies) => self.assigned(tasks, replies),
+            Completion::Submitted(proposed, reply) => self.submitted(*proposed, reply),
+            Completion::Assigned(chosen, replies) => self.assigned(chosen, replies),
             Completion::Expired => self.expiring = false,
             Completion::Returned => {}
-            Completion::Counted(live) => self.counted(live),
-            Completion::Forgotten => self.forgetting = false,
-            Completion::Pruned(refused) => self.retention.checked(refused),
-            Completion::Refused(task) => self.pending.forget(&task),
+            Completion::LookedAfterRecords => self.retention.is_busy = false,
+            Completion::Failed(tasks) => tasks.iter().for_each(|task| self.pending.forget(task)),
             Completion::Sized(tasks, sizes) => self.sized(tasks, sizes),
         }
     }
 
-    /// Reserves a slot and the task's needs on a member.
-    pub(super) fn reserve(&mut self, task: TaskId, node: NodeId, spec: &TaskSpec) {
-        self.reservations.reserve(
-            task,
-            node,
-            &spec.kind,
-            Needs::of(&spec.params).unwrap_or_default(),
-        );
-    }
-
-    /// A verified spec submitted by RPC: a known task is answered at once, a new one is proposed.
-    fn submit_direct(&mut self, task: TaskId, spec: TaskSpec, answer: SubmitReply) {
-        let reply = match self.raft.state().task(&task) {
-            Ok(None) => {
-                if let Some(reason) = self.unknown_kind_error(&spec.kind) {
-                    Ok(Reply::refused(Kind::Invalid, reason))
-                } else if self.work() >= MAX_WORK {
-                    Err(ProposeError::Busy)
-                } else if let Some(reason) = self.over_quota(&spec.author) {
-                    Ok(Reply::refused(Kind::Busy, reason))
-                } else {
-                    self.submitted_via.entry(task).or_insert(Via::Direct);
-                    return self.submit(task, spec, Some(answer));
-                }
-            }
-            Ok(Some(record)) => Ok(Reply::Task {
-                id: task,
-                index: record.accepted_index,
-                duplicate: true,
-            }),
-            Err(e) => Ok(Reply::refused(e.kind(), e.to_string())),
-        };
-
-        // A submitter that no longer waits submits again.
-        let _ = answer.send(reply);
-    }
-
     pub(crate) fn handle_message(&mut self, msg: LeaderMsg) {
         match msg {
-            LeaderMsg::Spec {
-                task,
-                signed,
-                masters_only,
-            } => {
-                let audience = if masters_only {
-                    Audience::Author(signed.spec.author)
-                } else {
-                    Audience::Everyone
-                };
-                self.submit_gossiped(task, *signed, audience);
-            }
+            LeaderMsg::Submit(submission) => self.submit(submission),
             // An accepted task is never refused, even if its spec is republished too often or after
             // its certificate has expired.
             LeaderMsg::Refuse(_, body)
@@ -444,7 +399,6 @@ impl Leader {
                 author,
                 answer,
             } => drop(answer.send(self.runners(&kind, author))),
-            LeaderMsg::Submit { task, spec, answer } => self.submit_direct(task, *spec, answer),
             LeaderMsg::PendingReason { task, answer } => {
                 drop(answer.send(self.pending_reason(&task)))
             }
@@ -504,9 +458,7 @@ impl Leader {
         self.view.connected(node, role, &kinds);
         self.slots.add(node, role, &kinds);
         self.reservations.changed.insert(node);
-        if role == Role::Worker {
-            self.worker_slots += u64::from(capacity);
-        }
+        *self.slots_by_role.entry(role).or_default() += u64::from(capacity);
         self.sessions.insert(
             node,
             MemberSession {
@@ -530,7 +482,7 @@ impl Leader {
 
         // Tasks skipped because no member ran their kind are read again.
         if std::mem::take(&mut self.pending.has_skipped) || is_small {
-            self.pending.cursor = None;
+            self.pending.cursor = BatchId::default();
             self.last_refill_ms = 0;
         }
 
@@ -541,9 +493,7 @@ impl Leader {
 
     pub(crate) fn close_session(&mut self, node: NodeId) {
         if let Some(session) = self.sessions.remove(&node) {
-            if session.role == Role::Worker {
-                self.worker_slots -= u64::from(session.capacity);
-            }
+            *self.slots_by_role.entry(session.role).or_default() -= u64::from(session.capacity);
             self.view.disconnected(node, session.role, &session.kinds);
             self.slots.remove(node);
             self.pending.lanes.wake(node);
@@ -576,8 +526,19 @@ impl Leader {
         if self.is_stopping(node) {
             return self.take_back(node, attempts, None);
         }
-        for (task, fence) in attempts {
-            self.send_assignment(node, task, fence);
+
+        let tasks = Vec::from_iter(attempts.iter().map(|(task, _)| *task));
+        match self.known_runs(&tasks) {
+            Ok(runs) => {
+                let is_current = |run: &&Run| {
+                    let is_here = run.attempt().is_some_and(|(other, _)| other == node);
+                    is_here && run.status.state == TaskState::Assigned
+                };
+                for run in runs.iter().filter(is_current) {
+                    self.send_assignments(run);
+                }
+            }
+            Err(e) => error!("failed to read tasks: {e}"),
         }
     }
 
@@ -585,45 +546,6 @@ impl Leader {
     pub(super) fn is_stopping(&self, node: NodeId) -> bool {
         let session = self.sessions.get(&node);
         self.stopped.contains(&node) || session.is_some_and(|session| session.is_stopping)
-    }
-
-    /// Sends an attempt to its member, if it is still the task's current attempt.
-    fn send_assignment(&mut self, node: NodeId, task: TaskId, fence: Fence) {
-        let offers = |kind: &str| {
-            self.sessions
-                .get(&node)
-                .is_some_and(|session| session.runs(kind) || session.suspends(kind))
-        };
-
-        match self.raft.state().task(&task) {
-            // This master assigned the task to itself only to fail it, see `fail_task`.
-            Ok(Some(record)) if Some(node) == self.link.node && !offers(&record.spec.kind) => {}
-            Ok(Some(mut record))
-                if record.fence == Some(fence) && record.state == TaskState::Assigned =>
-            {
-                // Workers of the first release, which do not prefetch, would pass this parameter to
-                // the handler.
-                if record.attempts > 1 && self.prefetches(node) {
-                    record.spec.params.insert(RETRY.into(), String::new());
-                }
-                self.send(
-                    node,
-                    ToWorker::Assign {
-                        task,
-                        fence,
-                        spec: Box::new(record.spec),
-                    },
-                );
-            }
-            Ok(_) => {}
-            Err(e) => error!("failed to read a task: {e}"),
-        }
-    }
-
-    fn prefetches(&self, node: NodeId) -> bool {
-        self.sessions
-            .get(&node)
-            .is_some_and(MemberSession::prefetches)
     }
 
     /// Sends to a member. A full queue ends the session; the member reconnects when it can.
@@ -642,10 +564,7 @@ impl Leader {
         }
 
         match event {
-            Event::TaskSubmitted { id } => self.enqueue_new(id),
-            Event::TaskAssigned { id, node, fence } => self.on_task_assigned(id, node, fence),
-            Event::TaskRequeued { id, node, fence } => self.on_task_requeued(id, node, fence),
-            Event::TaskEnded { id, state, attempt } => self.on_task_ended(id, state, attempt),
+            Event::Tasks(event) => self.on_tasks(&event),
             Event::MemberChanged { node } => match self.raft.state().member(node) {
                 Ok(Some(member)) => self.watch(&member),
                 Ok(None) => {}
@@ -653,84 +572,8 @@ impl Leader {
             },
             Event::MemberRemoved { node, .. } => self.forget_member(node),
             Event::Reloaded => self.reload(),
-            Event::PinChanged { .. } | Event::SettingChanged { .. } => {}
-        }
-    }
-
-    fn on_task_assigned(&mut self, task: TaskId, node: NodeId, fence: Fence) {
-        self.pending.placed(&task);
-
-        // The reservation was released if the proposal timed out before it was committed.
-        if self.reservations.member_of(&task) != Some(node)
-            && let Ok(Some(record)) = self.raft.state().task(&task)
-        {
-            self.reserve(task, node, &record.spec);
-        }
-
-        self.leases().grant(task, fence, node, boot_ms());
-        self.send_assignment(node, task, fence);
-    }
-
-    fn on_task_requeued(&mut self, task: TaskId, node: NodeId, fence: Fence) {
-        let cause = match self.raft.state().task(&task) {
-            Ok(Some(record)) => RequeueCause::of(&record),
-            Ok(None) | Err(_) => RequeueCause::Failed,
-        };
-        if cause == RequeueCause::Failed && !self.is_stopping(node) {
-            self.reliability.failed(node, boot_ms());
-        }
-
-        self.leases().end(&task);
-        self.reservations.release(&task);
-        self.send(node, ToWorker::Cancel { task, fence });
-        self.enqueue(task);
-    }
-
-    fn on_task_ended(&mut self, task: TaskId, state: TaskState, attempt: Option<(NodeId, Fence)>) {
-        self.leases().end(&task);
-        self.pending.ended(&task);
-        match attempt {
-            // The program keeps its slot and its resources during its grace.
-            Some((node, _)) if matches!(state, TaskState::Cancelled | TaskState::TimedOut) => {
-                self.leases().linger(task, node, boot_ms());
-            }
-            _ => self.reservations.release(&task),
-        }
-        let audience = self.audiences.remove(&task).unwrap_or_default();
-
-        match attempt {
-            Some((node, _)) if state == TaskState::Completed => self.reliability.succeeded(node),
-            Some((node, fence)) => self.send(node, ToWorker::Cancel { task, fence }),
-            None => {}
-        }
-
-        let record = match self.raft.state().task(&task) {
-            Ok(Some(record)) => record,
-            Ok(None) => return,
-            Err(e) => return error!("failed to read a task: {e}"),
-        };
-        self.deadlines.remove(&(record.spec.not_after_ms, task));
-        self.quota.ended(&record.spec.author);
-
-        if state == TaskState::Completed
-            && let Some((node, _)) = attempt
-        {
-            let prefetches = self.prefetches(node);
-            self.prefetch
-                .completed(node, &record.spec.kind, prefetches, boot_ms());
-            if let Some(input) = record.spec.near() {
-                self.input_holders.note(input, node);
-            }
-        }
-
-        // Submitters by RPC also fetch the outcome by RPC. Among the tasks that an earlier leader
-        // accepted, only those of jobs are known to have come by RPC.
-        let may_be_gossiped = match self.submitted_via.remove(&task) {
-            Some(via) => via != Via::Direct,
-            None => !record.spec.params.contains_key(IN_JOB),
-        };
-        if may_be_gossiped {
-            self.receipt(audience, ReceiptBody::of(&record));
+            Event::SettingChanged { .. } => self.quota = None,
+            Event::PinChanged { .. } => {}
         }
     }
 }

@@ -1,11 +1,10 @@
 //! The leader task, which schedules tasks. Runs on every master, acts on the leader only.
 //!
 //! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first
-//! renews every lease. Start with [`leader_core`]. [`member_view`], [`slots`], [`holders`] and
-//! [`lanes`] are in-memory views that replace scans of the state. [`quota`], [`turns`], [`queue`],
-//! [`candidates`], [`round`], [`submission`] and [`assignment`] schedule, [`periodic`] and
-//! [`retention`] are timed work, [`receipts`], [`pending_reason`] and [`explanation`] answer
-//! submitters.
+//! renews every lease. A task passes [`submission`], [`queue`] and [`round`] if it has to
+//! wait, [`assignment`] and [`progress`]; [`published`] and [`receipts`] answer its author.
+//! [`leader_core`] has the state. [`member_view`], [`slots`], [`holders`] and [`lanes`] are
+//! in-memory views that replace scans. [`periodic`] and [`retention`] are timed work.
 
 mod assignment;
 mod candidates;
@@ -16,11 +15,12 @@ mod holders;
 mod lanes;
 mod leader_core;
 mod member_view;
+mod overheard;
 mod pending_reason;
 mod periodic;
+mod progress;
 mod published;
 mod queue;
-mod quota;
 mod receipts;
 mod reservations;
 mod retention;
@@ -43,16 +43,16 @@ use ipfs_kit_cluster::{
     link::session::ToWorker,
     local::boot_ms,
     model::{
-        ClusterError, Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, refusal::RefusalBody,
-        reports::TaskExplanation,
+        ClusterError, Fence, TaskId, alerts::Alert, refusal::RefusalBody, reports::TaskExplanation,
     },
-    raft::ProposeError,
-    state::{Reply, tables::take_rows_read},
+    state::tables::take_rows_read,
 };
 
-use super::{Submitter, TaskServer, receipt_cache::UnacceptedSpecs, topics::Audience};
+use super::{Submitter, TaskServer};
+use overheard::Overheard;
 
 pub use heartbeats::Heartbeats;
+pub use submission::{Acceptance, Source, Submission, Verdicts};
 
 /// Capacity of the leader task's queue of [`LeaderMsg`].
 pub const INBOX_SIZE: usize = 4_096;
@@ -127,26 +127,8 @@ pub enum LeaderMsg {
     Refuse(PeerId, RefusalBody),
     /// Asks which of these members have neither a session nor an attempt.
     Idle(Vec<NodeId>, oneshot::Sender<Vec<NodeId>>),
-    /// A verified spec from the tasks topic.
-    Spec {
-        /// The task's id.
-        task: TaskId,
-        /// The spec.
-        signed: Box<SignedSpec>,
-        /// Whether it was published for the masters alone, so that only its author gets the
-        /// receipts.
-        masters_only: bool,
-    },
-    /// A verified spec submitted by RPC. The submitter waits for `answer`; a master that does not
-    /// lead drops it.
-    Submit {
-        /// The task's id.
-        task: TaskId,
-        /// The spec.
-        spec: Box<TaskSpec>,
-        /// Receives the state machine's reply.
-        answer: oneshot::Sender<Result<Reply, ProposeError>>,
-    },
+    /// Tasks to accept.
+    Submit(Submission),
     /// Asks why a task is pending.
     PendingReason {
         /// The task.
@@ -171,7 +153,7 @@ pub async fn run(
     mut inbox: mpsc::Receiver<LeaderMsg>,
 ) {
     let mut leads = server.raft.watch_leads();
-    let mut unaccepted = UnacceptedSpecs::default();
+    let mut overheard = Overheard::default();
     let notices = receipts::start(&submitter);
 
     loop {
@@ -180,9 +162,7 @@ pub async fn run(
                 changed = leads.changed() => if changed.is_err() { return },
                 msg = inbox.recv() => match msg {
                     // A follower sends no receipt; it keeps the spec in case it becomes the leader.
-                    Some(LeaderMsg::Spec { task, signed, .. }) => {
-                        unaccepted.remember(task, *signed, boot_ms());
-                    }
+                    Some(LeaderMsg::Submit(submission)) => overheard.remember(submission, boot_ms()),
                     // Dropping a session or an answer makes the worker or submitter look for the
                     // leader.
                     Some(_) => {}
@@ -201,13 +181,7 @@ pub async fn run(
                 .keep_confirmed(server.raft.clone()),
         );
 
-        let leading = run_as_leader(
-            &server,
-            &mut leader,
-            &mut inbox,
-            &mut leads,
-            &mut unaccepted,
-        );
+        let leading = run_as_leader(&server, &mut leader, &mut inbox, &mut leads, &mut overheard);
         let has_stopped = count_reads(&server, leading).await;
         group.stop();
         if has_stopped {
@@ -238,26 +212,23 @@ async fn run_as_leader(
     leader: &mut leader_core::Leader,
     inbox: &mut mpsc::Receiver<LeaderMsg>,
     leads: &mut watch::Receiver<bool>,
-    unaccepted: &mut UnacceptedSpecs,
+    overheard: &mut Overheard,
 ) -> bool {
     let mut events = server.raft.events();
     // Entries that earlier leaders committed must be applied here before this one decides anything.
     leader.confirm();
 
-    let mut unaccepted = Some(unaccepted);
+    let mut overheard = Some(overheard);
     let mut tick = tokio::time::interval(periodic::TICK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         // Proposals fail until a majority has answered the new leader.
         if leader.ready
-            && let Some(unaccepted) = unaccepted.take()
+            && let Some(overheard) = overheard.take()
         {
-            for signed in unaccepted.all(boot_ms()) {
-                let task = signed.spec.id();
-                unaccepted.accepted(&task);
-                leader.submit_gossiped(task, signed, Audience::Everyone);
+            for submission in overheard.take(boot_ms()) {
+                leader.submit(submission);
             }
-            leader.propose_submissions();
         }
 
         let mut first = None;
@@ -313,10 +284,24 @@ async fn run_as_leader(
             leader.handle_completion(done);
         }
 
-        leader.propose_submissions();
         leader.assign_pending();
         server
             .raft
             .set_linger(leader.prefetch.linger(leader.deadlines.len()));
+    }
+}
+
+#[cfg(test)]
+impl crate::test_member::Node {
+    /// Founds a cluster, and returns a second leader on its state. No other member knows it.
+    async fn second_leader(&self) -> leader_core::Leader {
+        self.cluster.init().await.unwrap();
+        let state = self.cluster.raft().unwrap().state().clone();
+        let is_open = async || (!state.are_tasks_paused().unwrap()).then_some(());
+        test_support::poll("the feature level", is_open).await;
+
+        let mut leader = leader_core::Leader::new(&self.task_server(), mpsc::channel(1).0);
+        leader.check_pause();
+        leader
     }
 }

@@ -4,6 +4,7 @@ use ipfs_kit_base::{NodeId, Role};
 use ipfs_kit_cluster::{
     local::boot_ms,
     model::{TaskId, TaskRecord, TaskState},
+    state::command::TASKS_ARE_PAUSED,
 };
 
 use super::{candidates::AbsentWorkers, leader_core::Leader, round::SHORTLIST, slots::Demand};
@@ -28,6 +29,7 @@ impl Leader {
         };
 
         match record.state {
+            state if self.is_paused && !state.is_final() => Some(TASKS_ARE_PAUSED.into()),
             TaskState::Pending => self.unassigned_reason(&record),
             TaskState::Assigned if self.pending.was_held(task) == Some(false) => {
                 let input = record.spec.input?;

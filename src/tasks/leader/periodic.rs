@@ -1,15 +1,14 @@
-//! The leader's periodic work: expired leases and tasks, removal of old records.
+//! The leader's periodic work, above all on expired leases and overdue tasks.
 
 use std::time::Duration;
 
-use futures::future::OptionFuture;
 use tokio::sync::oneshot;
 
 use ipfs_kit_base::NodeId;
 use ipfs_kit_cluster::{
     local::boot_ms,
     model::{Fence, TaskId},
-    state::{Command, MAX_ATTEMPTS, MAX_TASKS, Request, tasks::FREE_RETURN_LEVEL},
+    state::{Command, TaskCommand},
 };
 
 use super::{
@@ -20,8 +19,6 @@ use super::{
 
 /// The interval of [`Leader::tick`].
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval between removals of old records, in milliseconds.
-const FORGET_INTERVAL_MS: u64 = 60_000;
 /// The number of ticks between checks whether the holders that tasks wait for still respond.
 const HOLDER_TICKS: u64 = 10;
 /// The number of ticks after which the indexes of free slots are dropped: their classes may be
@@ -37,6 +34,10 @@ impl Leader {
             return self.confirm();
         }
 
+        if self.is_paused {
+            self.check_pause();
+        }
+
         let now = boot_ms();
         self.postpone_leases();
         self.prefetch.expire(now, |node| {
@@ -46,10 +47,11 @@ impl Leader {
                 .latency(&self.sessions.get(&node)?.peer)
         });
         if self.raft.has_majority() {
-            self.propose_due(now);
+            // Proposals that fail are due again at the next tick.
+            self.expire(now);
+            self.look_after_records(now);
         }
 
-        self.count_tasks(now);
         self.update_views(now);
         self.ask_sizes();
 
@@ -90,15 +92,6 @@ impl Leader {
         }
     }
 
-    /// Proposes the changes that are due. Those that fail are due again at the next tick.
-    fn propose_due(&mut self, now: u64) {
-        self.expire(now);
-        self.check_records(now);
-        if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_INTERVAL_MS {
-            self.forget(now);
-        }
-    }
-
     /// Ends the attempts of a member that stops, without waiting for their leases.
     pub(super) fn member_stops(&mut self, node: NodeId, answer: oneshot::Sender<()>) {
         self.close_session(node);
@@ -115,14 +108,10 @@ impl Leader {
         attempts: Vec<(TaskId, Fence)>,
         answer: Option<oneshot::Sender<()>>,
     ) {
-        let leases = self.returnable(attempts);
-        let commands = leases
-            .chunks(MAX_EXPIRE)
-            .map(|part| self.return_command(part))
-            .collect();
-        let proposal = (!leases.is_empty()).then(|| self.propose(commands));
+        let command = |part: &[_]| TaskCommand::Return(part.to_vec()).into();
+        let proposal = self.propose(attempts.chunks(MAX_EXPIRE).map(command).collect());
         self.start(async move {
-            if let Some(Err(e)) = OptionFuture::from(proposal).await {
+            if let Err(e) = proposal.await {
                 debug!(%node, "failed to reassign the tasks of a stopping member: {e}");
             }
             if let Some(answer) = answer {
@@ -132,42 +121,9 @@ impl Leader {
         });
     }
 
-    /// The attempts that another member can repeat. Until the feature level makes a return free, a
-    /// task's last attempt waits for its member, or for its lease.
-    fn returnable(&self, mut leases: Vec<(TaskId, Fence)>) -> Vec<(TaskId, Fence)> {
-        let level = self.raft.state().level();
-        if level.is_ok_and(|level| level >= FREE_RETURN_LEVEL) {
-            return leases;
-        }
-
-        leases.retain(|(task, _)| match self.raft.state().task(task) {
-            Ok(Some(record)) => record.attempts < MAX_ATTEMPTS,
-            Ok(None) | Err(_) => false,
-        });
-        leases
-    }
-
-    /// The command that returns attempts; until the feature level allows it, their leases expire
-    /// early.
-    fn return_command(&self, attempts: &[(TaskId, Fence)]) -> Command {
-        let command = Command::Return {
-            attempts: attempts.to_vec(),
-        };
-
-        let level = self.raft.state().level();
-        if level.is_ok_and(|level| level >= command.level()) {
-            command
-        } else {
-            Command::Expire {
-                leases: attempts.to_vec(),
-                tasks: Vec::new(),
-            }
-        }
-    }
-
     /// Proposes to end expired leases, overdue tasks, and the attempts of stopped members.
     fn expire(&mut self, now: u64) {
-        if self.expiring {
+        if self.expiring || self.is_paused {
             return;
         }
 
@@ -178,7 +134,7 @@ impl Leader {
         let returned: Vec<_> = self
             .stopped
             .iter()
-            .flat_map(|node| self.returnable(self.leases().of(*node)))
+            .flat_map(|node| self.leases().of(*node))
             .take(MAX_EXPIRE)
             .collect();
 
@@ -207,53 +163,17 @@ impl Leader {
             }
         }
 
-        let mut commands = Vec::new();
-        if !returned.is_empty() {
-            commands.push(self.return_command(&returned));
-        }
-        commands.push(Command::Expire { leases, tasks });
-        let proposal = self.propose(commands);
+        let commands = [
+            TaskCommand::Return(returned),
+            TaskCommand::Expire(leases),
+            TaskCommand::TimeOut(tasks),
+        ];
+        let proposal = self.propose(commands.map(Command::from).into());
         self.start(async move {
             if let Err(e) = proposal.await {
                 debug!("failed to expire leases and tasks: {e}");
             }
             Completion::Expired
-        });
-    }
-
-    /// Deletes the records whose retention has expired.
-    fn forget(&mut self, now: u64) {
-        self.last_forget_ms = now;
-
-        // Results go with their records, so these wait for a confirmed time while there is room.
-        let records = self.raft.state().meta().map_or(0, |meta| meta.tasks);
-        if self.link.clock.lagging_ms().is_some() && records < MAX_TASKS / 2 {
-            return;
-        }
-        self.forgetting = true;
-
-        let raft = self.raft.clone();
-        self.start(async move {
-            // One entry removes at most a thousand tasks; more may end in a minute.
-            loop {
-                let commands = match raft.state().overdue(raft.now_ms()) {
-                    Ok(commands) if commands.is_empty() => break,
-                    Ok(commands) => commands,
-                    Err(e) => {
-                        error!("failed to read expired records: {e}");
-                        break;
-                    }
-                };
-
-                if let Err(e) = raft
-                    .propose(commands.into_iter().map(Request::once).collect())
-                    .await
-                {
-                    debug!("failed to remove expired records: {e}");
-                    break;
-                }
-            }
-            Completion::Forgotten
         });
     }
 }
@@ -299,10 +219,7 @@ mod tests {
             other.stop().await;
         }
         poll("proposals are refused", async || {
-            let proposal = raft.propose(vec![Request::once(Command::Expire {
-                leases: vec![],
-                tasks: vec![],
-            })]);
+            let proposal = raft.propose_all(vec![TaskCommand::Forget.into()]);
             let refused = tokio::time::timeout(TICK_INTERVAL, proposal).await;
             matches!(refused, Ok(Err(ProposeError::NotLeader { .. }))).then_some(())
         })

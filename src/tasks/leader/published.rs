@@ -1,20 +1,21 @@
-//! Accepts or refuses the specs that arrive by pubsub.
+//! Answers the specs that arrive by pubsub, with receipts and refusals.
 
 use ipfs_kit_base::{Kind, PeerId};
 use ipfs_kit_cluster::{
     local::boot_ms,
     membership::leechers,
-    model::{
-        ReceiptBody, SignedSpec, TaskId, batch::is_proof, refusal::RefusalBody, spec::check_author,
-        view::Via,
+    model::{Certificate, ReceiptBody, TaskId, TaskSpec, refusal::RefusalBody, spec::check_author},
+    state::{
+        Reply, StateError,
+        tasks::{Audience, Positions, Run},
     },
 };
 
 use super::{
-    leader_core::{Leader, MAX_WORK},
+    leader_core::Leader,
     receipts::Notice,
+    submission::{Acceptance, Verdicts},
 };
-use crate::topics::Audience;
 
 /// The rate-limit tokens that a refusal costs: an author gets ten refusals a second, in bursts of
 /// up to 40. All authors together get twenty times that.
@@ -22,16 +23,103 @@ const REFUSAL_COST: f64 = 20.0;
 /// The maximum length of a refusal's reason.
 const MAX_REASON_CHARS: usize = 512;
 
+/// The refusal of a new spec that has passed the checks of its topic.
+pub(super) fn refusal(author: &Certificate, spec: &TaskSpec, now_ms: u64) -> Option<Reply> {
+    if let Err(reason) = check_author(author.role, &spec.kind) {
+        return Some(Reply::refused(Kind::Denied, reason));
+    }
+    let is_late = spec.not_after_ms <= now_ms;
+    is_late.then(|| Reply::refused(Kind::Timeout, "its deadline has passed"))
+}
+
 impl Leader {
-    fn notify(&self, notice: Notice) {
-        if self.notices.try_send(notice).is_err() {
-            debug!("dropped a receipt: the queue is full; its submitter will republish");
+    pub(super) fn is_removed(&self, author: &Certificate) -> Result<bool, StateError> {
+        let state = self.raft.state();
+        match author.node {
+            Some(node) => state.was_removed(&author.peer, node),
+            None => Ok(leechers::removed_at(state, &author.peer)?.is_some()),
         }
     }
 
-    /// Queues a receipt to be signed and published.
-    pub(super) fn receipt(&self, audience: Audience, body: ReceiptBody) {
-        self.notify(Notice::Receipt(audience, Box::new(body)));
+    fn notify(&self, notice: Notice) {
+        if self.notices.try_send(notice).is_err() {
+            debug!("dropped receipts: the queue is full; their submitter will republish");
+        }
+    }
+
+    /// Queues receipts to be signed and published.
+    fn send_receipts(
+        &self,
+        author: PeerId,
+        audience: Audience,
+        bodies: impl IntoIterator<Item = ReceiptBody>,
+    ) {
+        if audience != Audience::Nobody
+            && let bodies = Vec::from_iter(bodies)
+            && !bodies.is_empty()
+        {
+            self.notify(Notice::Receipts(author, audience, bodies));
+        }
+    }
+
+    /// Sends the receipts of tasks that have just ended.
+    pub(super) fn send_outcomes(&mut self, run: &Run) {
+        let author = run.batch.author();
+        let mut others = run.positions;
+        for at in run.positions.iter() {
+            if let Some(audience) = self.audiences.remove(&run.batch.ids[at]) {
+                let alone = run.part(Positions::one(at));
+                self.send_receipts(author, audience, alone.outcomes());
+                others = others - alone.positions;
+            }
+        }
+        self.send_receipts(author, run.batch.audience, run.part(others).outcomes());
+    }
+
+    pub(super) fn answer_published(
+        &mut self,
+        author: PeerId,
+        audience: Audience,
+        tasks: &[TaskId],
+        verdicts: &Verdicts,
+    ) {
+        let mut accepted = Vec::with_capacity(tasks.len());
+        let mut known = Vec::new();
+        for &task in tasks {
+            match verdicts.of(&task) {
+                Ok(Acceptance { is_new: false, .. }) => known.push(task),
+                Ok(Acceptance { index, .. }) => accepted.push(ReceiptBody::Accepted {
+                    task,
+                    log_index: index,
+                }),
+                Err((kind, reason)) => self.refuse_spec(author, task, kind, reason),
+            }
+        }
+        self.send_receipts(author, audience, accepted);
+
+        match self.known_runs(&known) {
+            Ok(runs) => runs
+                .iter()
+                .for_each(|run| self.repeat_receipts(run, audience)),
+            Err(e) => error!("failed to read tasks: {e}"),
+        }
+    }
+
+    /// Answers specs that were published again, perhaps on another topic.
+    fn repeat_receipts(&mut self, run: &Run, audience: Audience) {
+        let author = run.batch.author();
+        if run.status.state.is_final() {
+            return self.send_receipts(author, audience, run.acceptances().chain(run.outcomes()));
+        }
+
+        self.send_receipts(author, audience, run.acceptances());
+        for task in run.ids() {
+            if audience == run.batch.audience {
+                self.audiences.remove(&task);
+            } else {
+                self.audiences.insert(task, audience);
+            }
+        }
     }
 
     /// Tells an author why its spec is not accepted, unless too many were refused lately.
@@ -52,73 +140,6 @@ impl Leader {
                     message,
                 },
             ));
-        }
-    }
-
-    /// A verified spec: a known task is answered with its receipts, a new one is proposed.
-    pub(super) fn submit_gossiped(&mut self, task: TaskId, signed: SignedSpec, audience: Audience) {
-        let audience = if is_proof(&signed.signature) {
-            Audience::BatchAuthor(signed.spec.author)
-        } else {
-            audience
-        };
-
-        match self.raft.state().task(&task) {
-            Ok(Some(record)) => {
-                self.receipt(audience, ReceiptBody::accepted(&record));
-                if record.state.is_final() {
-                    self.receipt(audience, ReceiptBody::of(&record));
-                } else {
-                    self.note_published(task, audience);
-                }
-            }
-            // The spec was republished while its proposal is in progress.
-            Ok(None) if self.audiences.get(&task) == Some(&audience) => {}
-            Ok(None) => match self.refusal_reason(&signed) {
-                Some((kind, reason)) => self.refuse_spec(signed.spec.author, task, kind, &reason),
-                None => {
-                    self.note_published(task, audience);
-                    self.submit(task, signed.spec, None);
-                }
-            },
-            Err(e) => error!("failed to read a task: {e}"),
-        }
-    }
-
-    fn note_published(&mut self, task: TaskId, audience: Audience) {
-        self.submitted_via.insert(task, Via::Gossip);
-        self.audiences.insert(task, audience);
-    }
-
-    /// Why a new spec is refused, if it is. Otherwise counts the task toward its author's quota.
-    fn refusal_reason(&mut self, signed: &SignedSpec) -> Option<(Kind, String)> {
-        let SignedSpec {
-            spec, certificate, ..
-        } = signed;
-        if let Err(reason) = check_author(certificate.role, &spec.kind) {
-            return Some((Kind::Denied, reason.into()));
-        }
-
-        let removed = match certificate.node {
-            Some(node) => self.raft.state().was_removed(&spec.author, node),
-            None => leechers::removed_at(self.raft.state(), &spec.author).map(|at| at.is_some()),
-        };
-        match removed {
-            Ok(true) => Some((
-                Kind::Denied,
-                "its author was removed from the cluster".into(),
-            )),
-            Err(e) => Some((Kind::Busy, e.to_string())),
-            _ if spec.not_after_ms <= self.link.log_ms() => {
-                Some((Kind::Timeout, "its deadline has passed".into()))
-            }
-            _ if self.work() >= MAX_WORK => Some((
-                Kind::Busy,
-                "the leader has too many proposals in progress".into(),
-            )),
-            _ => self
-                .over_quota(&spec.author)
-                .map(|reason| (Kind::Busy, reason)),
         }
     }
 }

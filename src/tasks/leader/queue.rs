@@ -1,8 +1,9 @@
 //! The leader's queue: a bounded part of the pending tasks of the replicated state, in the order of
-//! their turns. Start with [`Leader::enqueue`] and [`Leader::refill`].
+//! their turns. Tasks that were accepted together, are [alike](are_alike) and have no input share
+//! an entry; the limits count entries. Start with [`Leader::enqueue`] and [`Leader::refill`].
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -10,8 +11,11 @@ use std::{
 use ipfs_kit_base::{Cid, NodeId, PeerId, Role};
 use ipfs_kit_cluster::{
     local::boot_ms,
-    model::{TaskId, TaskRecord, TaskState, handlers::BYTES},
-    state::StateError,
+    model::{TaskId, TaskRecord, TaskSpec, TaskState, handlers::BYTES, needs::NEEDS, spec::NEAR},
+    state::{
+        StateError,
+        tasks::{BatchId, Positions, Run},
+    },
 };
 
 use super::{
@@ -36,9 +40,29 @@ const CLASS_SHARE: usize = 256;
 /// The interval between refills of the queue from the replicated state.
 pub(super) const REFILL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A task in the queue.
+/// Whether the scheduler can treat two tasks of one author as one.
+pub(super) fn are_alike(a: &TaskSpec, b: &TaskSpec) -> bool {
+    let has_place = |spec: &TaskSpec| spec.input.is_some() || spec.params.contains_key(NEAR);
+    (&a.kind, a.priority) == (&b.kind, b.priority)
+        && a.params.get(NEEDS) == b.params.get(NEEDS)
+        && !has_place(a)
+        && !has_place(b)
+}
+
+/// Pending tasks that would share an entry of the queue.
+struct Candidate {
+    first: TaskRecord,
+    tasks: Vec<TaskId>,
+    batch: BatchId,
+    /// The member on which their last attempt failed.
+    tried: Option<NodeId>,
+}
+
+/// An entry of the queue.
 #[derive(Clone, Debug)]
 pub(super) struct PendingTask {
+    /// Its tasks in the order of their turns; only one if it has an input.
+    pub tasks: Vec<TaskId>,
     turn: Turn,
     wait: Wait,
     pub author: PeerId,
@@ -57,15 +81,13 @@ pub(super) struct PendingTask {
     pub holders: BTreeSet<NodeId>,
 }
 
-/// The position after a pending task, by its log index and id; `None` is before the first.
-type Cursor = Option<(u64, TaskId)>;
-
 /// Orders the queue: by turn, then in the order of acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueueKey {
     /// The [`Turn::position`] of the task.
     position: i64,
-    accepted_index: u64,
+    batch: BatchId,
+    /// The task that was the entry's first.
     pub task: TaskId,
 }
 
@@ -83,8 +105,8 @@ pub(super) struct PendingTasks {
     /// The task of each holder query, by the query's id.
     pub queries: HashMap<u64, QueueKey>,
     pub next_query: u64,
-    /// Assignments being proposed, by task.
-    pub in_flight: HashMap<TaskId, NodeId>,
+    /// The tasks whose assignments are being proposed.
+    pub in_flight: HashSet<TaskId>,
     /// For assigned tasks with an input, whether the chosen member held it.
     pub held: HashMap<TaskId, bool>,
     /// Whether tasks that could run were left in the replicated state because the queue was full.
@@ -92,25 +114,49 @@ pub(super) struct PendingTasks {
     /// Whether tasks were left in the replicated state because no connected member could run them.
     pub has_skipped: bool,
     /// Where the next refill starts.
-    pub cursor: Cursor,
+    pub cursor: BatchId,
     /// Where [`Leader::search_backlog`] continues while the queue is full.
-    search_cursor: Cursor,
+    search_cursor: Option<BatchId>,
     /// The kinds that no connected member ran when a task was last read, each with that task.
     pub stranded: BTreeMap<String, TaskId>,
 }
 
 impl PendingTasks {
-    fn add(&mut self, record: &TaskRecord, tried: Option<NodeId>) {
-        if self.keys.contains_key(&record.id) || self.in_flight.contains_key(&record.id) {
-            return;
-        }
+    /// Divides those tasks of a run that are neither queued nor being assigned into entries.
+    fn candidates(&self, run: &Run) -> Vec<Candidate> {
+        let batch = &run.batch;
+        let is_new = |at: &usize| {
+            !self.in_flight.contains(&batch.ids[*at]) && !self.keys.contains_key(&batch.ids[*at])
+        };
+        let new = Vec::from_iter(run.positions.iter().filter(is_new));
 
-        let turn = self.turns.give(record);
+        let candidate = |positions: &[usize]| Candidate {
+            first: run.part(Positions::one(positions[0])).first(),
+            tasks: positions.iter().map(|at| batch.ids[*at]).collect(),
+            batch: batch.id,
+            tried: run.detail.tried.last().copied(),
+        };
+        new.chunk_by(|a, b| are_alike(&batch.specs[*a], &batch.specs[*b]))
+            .map(candidate)
+            .collect()
+    }
+
+    fn add(&mut self, candidate: Candidate) {
+        let Candidate {
+            first: ref record,
+            tasks,
+            batch,
+            tried,
+        } = candidate;
+
+        let turn = self.turns.give(record, tasks.len());
         let key = QueueKey {
             position: turn.position,
-            accepted_index: record.accepted_index,
+            batch,
             task: record.id,
         };
+        self.keys.extend(tasks.iter().map(|task| (*task, key)));
+
         let input = record.spec.near();
         let bytes = record
             .spec
@@ -118,6 +164,7 @@ impl PendingTasks {
             .get(BYTES)
             .and_then(|bytes| bytes.parse().ok());
         let waiting = PendingTask {
+            tasks,
             turn,
             wait: Wait::default(),
             author: record.spec.author,
@@ -135,7 +182,6 @@ impl PendingTasks {
             holders: BTreeSet::new(),
         };
 
-        self.keys.insert(record.id, key);
         self.queue.insert(key, waiting);
         self.review_now(key);
         if self.turns.waiting(turn.class) == CLASS_SHARE + 1 {
@@ -143,14 +189,13 @@ impl PendingTasks {
         }
 
         if self.queue.len() > 2 * MAX_QUEUE
-            && let Some((&displaced, &PendingTask { turn, .. })) = self.next_to_displace()
+            && let Some((&displaced, waiting)) = self.next_to_displace()
         {
-            self.turns.give_back(turn);
-            self.unqueue(&displaced.task);
-            // The displaced task comes back before the tasks that were accepted later.
-            self.cursor = self
-                .cursor
-                .min(Some((displaced.accepted_index, TaskId([0; 32]))));
+            let (turn, count) = (waiting.turn, waiting.tasks.len());
+            self.turns.give_back(turn, count);
+            self.remove(displaced);
+            // The displaced tasks come back before those that were accepted later.
+            self.cursor = self.cursor.min(displaced.batch);
         }
     }
 
@@ -184,18 +229,56 @@ impl PendingTasks {
         self.held.remove(task);
     }
 
-    /// Marks the task's assignment to `node` as being proposed.
-    pub(super) fn take(&mut self, task: TaskId, node: NodeId) {
-        if let Some(key) = self.keys.get(&task) {
-            self.turns.advance_to(key.position);
-        }
-        self.unqueue(&task);
-        self.in_flight.insert(task, node);
+    /// The tasks of an entry that have their turns before the next entry; at least one.
+    pub(super) fn next_tasks(&self, key: QueueKey) -> &[TaskId] {
+        let mut entries = self.queue.range(key..);
+        let Some((_, waiting)) = entries.next().filter(|(found, _)| **found == key) else {
+            return &[];
+        };
+
+        let next = entries.next();
+        let turns = next.map_or(usize::MAX, |(next, _)| {
+            (next.position - key.position) as usize
+        });
+        &waiting.tasks[..turns.clamp(1, waiting.tasks.len())]
     }
 
-    /// Whether an assignment of the task is being proposed.
-    fn is_in_flight(&self, task: &TaskId) -> bool {
-        self.in_flight.contains_key(task)
+    /// Takes the first tasks of an entry, whose assignments are about to be proposed.
+    pub(super) fn take(&mut self, key: QueueKey, count: usize) -> Vec<TaskId> {
+        self.turns.advance_to(key.position + count as i64 - 1);
+        let Some(waiting) = self.queue.get_mut(&key) else {
+            return Vec::new();
+        };
+
+        let taken = Vec::from_iter(waiting.tasks.drain(..count));
+        if waiting.tasks.is_empty() {
+            self.remove(key);
+        } else {
+            self.move_back(key, count);
+        }
+        for task in &taken {
+            self.keys.remove(task);
+        }
+        self.in_flight.extend(&taken);
+        taken
+    }
+
+    /// Moves an entry without an input back by the turns that it has had.
+    fn move_back(&mut self, key: QueueKey, turns: usize) {
+        let Some(mut waiting) = self.queue.remove(&key) else {
+            return;
+        };
+        waiting.turn = self.turns.skip(key.task, waiting.turn, turns);
+        let later = QueueKey {
+            position: waiting.turn.position,
+            ..key
+        };
+
+        self.lanes.remove(key, waiting.turn.class, &waiting.wait);
+        self.lanes.insert(later, waiting.turn.class, &waiting.wait);
+        let tasks = waiting.tasks.iter();
+        self.keys.extend(tasks.map(|task| (*task, later)));
+        self.queue.insert(later, waiting);
     }
 
     /// Whether the member to which the task was assigned held its input; `None` without an input,
@@ -204,15 +287,10 @@ impl PendingTasks {
         self.held.get(task).copied()
     }
 
-    /// Records that the task's assignment is in the log.
-    pub(super) fn placed(&mut self, task: &TaskId) {
-        self.forget(task);
-    }
-
     /// After missed events: drops the assignments of tasks that are neither `pending` nor being
     /// submitted.
     pub(super) fn settle(&mut self, pending: impl Fn(&TaskId) -> bool) {
-        self.in_flight.retain(|task, _| pending(task));
+        self.in_flight.retain(pending);
         self.held.clear();
     }
 
@@ -220,11 +298,23 @@ impl PendingTasks {
         let Some(key) = self.keys.remove(task) else {
             return;
         };
+        if let Some(waiting) = self.queue.get_mut(&key) {
+            waiting.tasks.retain(|other| other != task);
+            if waiting.tasks.is_empty() {
+                self.remove(key);
+            }
+        }
+    }
+
+    fn remove(&mut self, key: QueueKey) {
         let Some(waiting) = self.queue.remove(&key) else {
             return;
         };
+        for task in &waiting.tasks {
+            self.keys.remove(task);
+        }
 
-        self.turns.end(*task, waiting.turn);
+        self.turns.end(key.task, waiting.turn);
         if self.turns.waiting(waiting.turn.class) == CLASS_SHARE {
             self.large_classes -= 1;
         }
@@ -277,53 +367,52 @@ impl PendingTasks {
 }
 
 impl Leader {
-    /// Adds a pending task to the queue. It waits until its deadline, even if no member runs its
-    /// kind any longer.
-    pub(super) fn enqueue(&mut self, task: TaskId) {
-        self.enqueue_as(task, false);
+    /// Queues those of `tasks` that are pending.
+    pub(super) fn enqueue_by_id(&mut self, tasks: &[TaskId]) {
+        match self.raft.state().runs_of(tasks.iter().copied()) {
+            Ok(runs) => runs.iter().for_each(|run| self.enqueue(run, false)),
+            Err(e) => error!("failed to read tasks: {e}"),
+        }
     }
 
-    /// Adds a task that has just been accepted. If no member runs its kind, it was published by
-    /// mistake, and fails: unlike a refusal, that reaches its author at any rate.
-    pub(super) fn enqueue_new(&mut self, task: TaskId) {
-        self.enqueue_as(task, true);
-    }
-
-    fn enqueue_as(&mut self, task: TaskId, is_new: bool) {
-        let record = match self.raft.state().task(&task) {
-            Ok(Some(record)) if !record.state.is_final() => record,
-            Ok(_) => return,
-            Err(e) => return error!("failed to read a task: {e}"),
-        };
-        self.deadlines.insert((record.spec.not_after_ms, task));
-
-        let is_pending = record.state == TaskState::Pending;
-        if is_pending
-            && is_new
-            && let Some(reason) = self.unknown_kind_error(&record.spec.kind)
-            && self.fail_task(&record, reason)
-        {
+    /// Queues the tasks of a run, if they are pending. They wait until their deadlines, even if no
+    /// member runs their kind any longer.
+    ///
+    /// If none runs the kind of a task that `is_new`, it was published by mistake, and fails: unlike
+    /// a refusal, that reaches its author at any rate.
+    pub(super) fn enqueue(&mut self, run: &Run, is_new: bool) {
+        if self.is_paused || run.status.state.is_final() {
+            return;
+        }
+        self.watch_deadlines(run);
+        if run.status.state != TaskState::Pending {
             return;
         }
 
-        let is_runnable = self.can_run(&Demand::of(&record.spec));
-        let fits = record.attempts > 0
-            || self.has_capacity(is_runnable, MAX_QUEUE)
-            || (is_runnable && self.pending.displaces(&record));
-        self.pending.overflowed |= !fits && is_runnable;
-        self.pending.has_skipped |= !fits && !is_runnable;
-        if is_pending && fits {
-            self.pending.add(&record, self.last_tried(&record));
+        for candidate in self.pending.candidates(run) {
+            let first = &candidate.first;
+            if is_new
+                && let Some(reason) = self.unknown_kind_error(&first.spec.kind)
+                && self.fail_tasks(&candidate.tasks, reason)
+            {
+                continue;
+            }
+
+            let is_runnable = self.can_run(&Demand::of(&first.spec));
+            let fits = first.attempts > 0
+                || self.has_capacity(is_runnable, MAX_QUEUE)
+                || (is_runnable && self.pending.displaces(first));
+            self.pending.overflowed |= !fits && is_runnable;
+            self.pending.has_skipped |= !fits && !is_runnable;
+            if fits {
+                self.pending.add(candidate);
+            }
         }
     }
 
-    /// The member on which the task's last attempt failed.
-    fn last_tried(&self, record: &TaskRecord) -> Option<NodeId> {
-        if record.attempts == 0 {
-            None
-        } else {
-            self.raft.state().task_tried(&record.id).ok()?.pop()
-        }
+    pub(super) fn watch_deadlines(&mut self, run: &Run) {
+        let deadline = |(task, spec)| (run.batch.deadline_ms(spec), task);
+        self.deadlines.extend(run.tasks().map(deadline));
     }
 
     /// Whether a connected member runs this kind on a machine that meets the needs.
@@ -345,6 +434,9 @@ impl Leader {
     /// this one stopped.
     pub(crate) fn refill(&mut self) {
         self.last_refill_ms = boot_ms();
+        if self.is_paused {
+            return;
+        }
         self.pending.turns.prune();
         let state = self.raft.state();
         self.pending.stranded.retain(|_, task| {
@@ -367,12 +459,9 @@ impl Leader {
             .queue
             .iter()
             .filter(|(_, waiting)| !runnable[&waiting.turn.class]);
-        let unrunnable: Vec<TaskId> = unrunnable
-            .skip(MAX_UNRUNNABLE)
-            .map(|(key, _)| key.task)
-            .collect();
-        for task in &unrunnable {
-            self.pending.unqueue(task);
+        let unrunnable = Vec::from_iter(unrunnable.skip(MAX_UNRUNNABLE).map(|(key, _)| *key));
+        for key in &unrunnable {
+            self.pending.remove(*key);
         }
         self.pending.has_skipped |= !unrunnable.is_empty();
 
@@ -406,62 +495,69 @@ impl Leader {
         &mut self,
         classes: &mut HashMap<TaskClass, bool>,
     ) -> Result<bool, StateError> {
-        let page =
-            self.raft
-                .state()
-                .tasks_in(TaskState::Pending, self.pending.cursor, MAX_QUEUE)?;
-        let more = page.len() == MAX_QUEUE;
+        let (page, next) = self.pending_page(self.pending.cursor)?;
+        let mut stopped_at = None;
+        let mut has_runnable = false;
+        for run in &page {
+            self.watch_deadlines(run);
+            self.fail_missing_versions(run);
 
-        let mut full = false;
-        for record in page {
-            self.deadlines.insert((record.spec.not_after_ms, record.id));
+            has_runnable |= self.runs_class(classes, &run.first());
+            for candidate in self.pending.candidates(run) {
+                let is_runnable = self.runs_class(classes, &candidate.first);
+                let fits = self.has_capacity(is_runnable, 2 * MAX_QUEUE);
+                self.pending.has_skipped |= !fits && !is_runnable;
+                if !fits && is_runnable {
+                    stopped_at.get_or_insert(candidate.batch);
+                } else if fits && stopped_at.is_none() {
+                    self.pending.add(candidate);
+                }
+            }
+        }
 
-            if let Some(reason) = self.missing_version_error(&record)
-                && !self.pending.is_in_flight(&record.id)
-                && self.fail_task(&record, reason)
+        let is_worth_reading_on = has_runnable || self.pending.len() > MAX_UNRUNNABLE;
+        self.pending.overflowed = stopped_at.is_some() || (next.is_some() && is_worth_reading_on);
+        self.pending.cursor = stopped_at.or(next).unwrap_or_default();
+        Ok(stopped_at.is_some())
+    }
+
+    /// The pending tasks from a batch on, and where the next page starts unless this is the last.
+    fn pending_page(&self, first: BatchId) -> Result<(Vec<Run>, Option<BatchId>), StateError> {
+        let state = self.raft.state();
+        let page = state.runs_in(TaskState::Pending, first, MAX_QUEUE)?;
+
+        let is_full = page.iter().map(Run::count).sum::<usize>() >= MAX_QUEUE;
+        let next = page.last().filter(|_| is_full);
+        let next = next.map(|last| last.batch.id.next());
+        Ok((page, next))
+    }
+
+    /// Fails the tasks of a run that require a version of their handler which no member has any
+    /// more.
+    fn fail_missing_versions(&mut self, run: &Run) {
+        for (task, spec) in run.tasks() {
+            if !self.pending.in_flight.contains(&task)
+                && let Some(reason) = self.missing_version_error(spec, run.batch.accepted_ms)
             {
-                continue;
-            }
-
-            let is_runnable = self.runs_class(classes, &record);
-            let fits = self.has_capacity(is_runnable, 2 * MAX_QUEUE)
-                || self.pending.keys.contains_key(&record.id);
-            full |= !fits && is_runnable;
-            self.pending.has_skipped |= !fits && !is_runnable;
-            if full {
-                continue;
-            }
-
-            self.pending.cursor = Some((record.accepted_index, record.id));
-            if fits {
-                self.pending.add(&record, self.last_tried(&record));
+                self.fail_tasks(&[task], reason);
             }
         }
-
-        self.pending.overflowed = full || (more && self.pending.len() > MAX_UNRUNNABLE);
-        if !more && !full {
-            self.pending.cursor = None;
-        }
-        Ok(full)
     }
 
     /// Reads a page behind a full queue for the tasks of other authors and classes, which a new
     /// leader has never enqueued.
     fn search_backlog(&mut self, classes: &mut HashMap<TaskClass, bool>) -> Result<(), StateError> {
-        let after = self.pending.search_cursor.or(self.pending.cursor);
-        let page = self
-            .raft
-            .state()
-            .tasks_in(TaskState::Pending, after, MAX_QUEUE)?;
-        self.pending.search_cursor = match page.last() {
-            Some(last) if page.len() == MAX_QUEUE => Some((last.accepted_index, last.id)),
-            _ => None,
-        };
+        let first = self.pending.search_cursor.unwrap_or(self.pending.cursor);
+        let (page, next) = self.pending_page(first)?;
+        self.pending.search_cursor = next;
 
-        for record in page {
-            if self.runs_class(classes, &record) && self.pending.displaces(&record) {
-                self.deadlines.insert((record.spec.not_after_ms, record.id));
-                self.pending.add(&record, self.last_tried(&record));
+        for run in &page {
+            for candidate in self.pending.candidates(run) {
+                let first = &candidate.first;
+                if self.runs_class(classes, first) && self.pending.displaces(first) {
+                    self.watch_deadlines(run);
+                    self.pending.add(candidate);
+                }
             }
         }
         Ok(())
@@ -469,252 +565,4 @@ impl Leader {
 }
 
 #[cfg(test)]
-mod tests {
-    use ipfs_kit_base::random;
-    use ipfs_kit_cluster::{
-        model::{MemberInfo, TaskSpec, needs::NEEDS},
-        state::Command,
-    };
-
-    use super::*;
-    use crate::test_member::Node;
-    use crate::{
-        leader::{LeaderMsg, NewSession},
-        submit,
-    };
-
-    /// Logs `count` tasks of an author.
-    async fn log_tasks(
-        leader: &Leader,
-        author: PeerId,
-        kind: &str,
-        needs: &str,
-        count: usize,
-    ) -> Vec<TaskId> {
-        let params: BTreeMap<_, _> = (!needs.is_empty())
-            .then(|| (NEEDS.into(), needs.into()))
-            .into_iter()
-            .collect();
-        let spec = submit::sign(&leader.link, kind, None, params, Duration::from_secs(600))
-            .unwrap()
-            .spec;
-        let specs: Vec<_> = (0..count)
-            .map(|_| TaskSpec {
-                author,
-                nonce: random::bytes(),
-                ..spec.clone()
-            })
-            .collect();
-
-        for part in specs.chunks(200) {
-            let commands = part.iter().map(|spec| Command::Submit {
-                task: spec.id(),
-                spec: spec.clone(),
-            });
-            leader.propose(commands.collect()).await.unwrap();
-        }
-        specs.iter().map(TaskSpec::id).collect()
-    }
-
-    /// A second leader on the state of `master`, with a worker that only it knows and that runs
-    /// `slow` and `quick`.
-    async fn leader_beside(master: &Node) -> Leader {
-        master.cluster.init().await.unwrap();
-        let mut leader = Leader::new(&master.task_server(), tokio::sync::mpsc::channel(1).0);
-        let node = NodeId::new(1, 98);
-        let peer = PeerId::random();
-        let role = Role::Worker;
-        let down = tokio::sync::mpsc::channel(64).0;
-
-        // An absent worker may run any kind, so the real leader leaves the tasks pending.
-        let member = MemberInfo {
-            peer,
-            storage_id: [1; 16],
-            role,
-            addrs: Vec::new(),
-        };
-        leader
-            .propose(vec![Command::Admit {
-                member,
-                token_id: [0; 16],
-            }])
-            .await
-            .unwrap();
-
-        let kinds = vec!["slow".into(), "quick".into()];
-        let session = NewSession {
-            id: 1,
-            node,
-            peer,
-            role,
-            kinds,
-            capacity: 1,
-            running: Vec::new(),
-            down,
-        };
-        leader.handle_message(LeaderMsg::Session(Box::new(session)));
-        leader
-    }
-
-    /// How many tasks come before one in the queue.
-    fn position(leader: &Leader, task: TaskId) -> Option<usize> {
-        leader.pending.queue.keys().position(|key| key.task == task)
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "slow; .ci/run slow runs it"]
-    async fn a_backlog_keeps_no_other_tasks_out_of_the_queue() {
-        let master = Node::start().await;
-        let mut leader = leader_beside(&master).await;
-        let [author, other] = [(); 2].map(|()| PeerId::random());
-        let mut backlog = log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE + 1).await;
-        backlog.sort_by_cached_key(|task| {
-            (
-                leader
-                    .raft
-                    .state()
-                    .task(task)
-                    .unwrap()
-                    .unwrap()
-                    .accepted_index,
-                *task,
-            )
-        });
-        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
-        let of_other_kind = log_tasks(&leader, author, "quick", "", 1).await[0];
-
-        // As after an election.
-        (0..4).for_each(|_| leader.refill());
-        assert!(position(&leader, of_other).is_some_and(|before| before < 5));
-        assert!(position(&leader, of_other_kind).is_some());
-
-        // Other workers have run many tasks meanwhile.
-        leader.pending.turns.advance_to(1_000_000);
-        for task in log_tasks(&leader, author, "quick", "", 10).await {
-            leader.enqueue(task);
-            assert!(position(&leader, task).is_some());
-        }
-        assert_eq!(leader.pending.len(), 2 * MAX_QUEUE);
-
-        // The tasks that they have displaced come back first.
-        backlog[..20]
-            .iter()
-            .for_each(|task| leader.pending.take(*task, NodeId::new(1, 98)));
-        (0..2).for_each(|_| leader.refill());
-        let positions: Option<Vec<_>> = backlog[2 * MAX_QUEUE - 20..]
-            .iter()
-            .map(|task| position(&leader, *task))
-            .collect();
-        assert!(positions.is_some_and(|positions| positions.is_sorted()));
-
-        drop(leader);
-        master.stop().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn tasks_whose_needs_no_member_meets_do_not_fill_the_queue() {
-        let master = Node::start().await;
-        let mut leader = leader_beside(&master).await;
-
-        for task in log_tasks(&leader, PeerId::random(), "slow", "gpu", MAX_UNRUNNABLE + 1).await {
-            leader.enqueue(task);
-        }
-        assert_eq!(leader.pending.len(), MAX_UNRUNNABLE);
-
-        drop(leader);
-        master.stop().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn tasks_that_pass_a_backlog_cost_no_other_author_its_turn() {
-        let master = Node::start().await;
-        let mut leader = leader_beside(&master).await;
-        let [author, other] = [(); 2].map(|()| PeerId::random());
-        let backlog = log_tasks(&leader, author, "slow", "", 50).await;
-        backlog.iter().for_each(|task| leader.enqueue(*task));
-
-        for task in log_tasks(&leader, author, "quick", "", 100).await {
-            leader.enqueue(task);
-            leader.pending.take(task, NodeId::new(1, 98));
-        }
-        leader.refill();
-
-        let own = log_tasks(&leader, author, "slow", "", 1).await[0];
-        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
-        [own, of_other]
-            .into_iter()
-            .for_each(|task| leader.enqueue(task));
-        assert_eq!(
-            [of_other, own].map(|task| position(&leader, task)),
-            [Some(2), Some(51)]
-        );
-
-        // A third class waits for the backlog, but not for its later tasks.
-        let third = log_tasks(&leader, other, "quick", "", 1).await[0];
-        leader.enqueue(third);
-        log_tasks(&leader, author, "slow", "", 10)
-            .await
-            .into_iter()
-            .for_each(|task| leader.enqueue(task));
-        assert_eq!(position(&leader, third), Some(52));
-
-        drop(leader);
-        master.stop().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "slow; .ci/run slow runs it"]
-    async fn a_displaced_task_gives_its_turn_back() {
-        let master = Node::start().await;
-        let mut leader = leader_beside(&master).await;
-        let [author, other] = [(); 2].map(|()| PeerId::random());
-        log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE).await;
-        (0..2).for_each(|_| leader.refill());
-
-        let of_other = log_tasks(&leader, other, "slow", "", MAX_QUEUE + 100).await;
-        of_other.iter().for_each(|task| leader.enqueue(*task));
-
-        let first: Vec<_> = leader
-            .pending
-            .queue
-            .keys()
-            .take(100)
-            .map(|key| key.task)
-            .collect();
-        for task in first {
-            leader.pending.take(task, NodeId::new(1, 98));
-            leader
-                .propose(vec![Command::Cancel { task }])
-                .await
-                .unwrap();
-        }
-        (0..4).for_each(|_| leader.refill());
-
-        let queued = of_other
-            .iter()
-            .filter(|task| leader.pending.keys.contains_key(task))
-            .count();
-        assert!(queued.abs_diff(MAX_QUEUE) <= 1, "{queued}");
-
-        drop(leader);
-        master.stop().await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn tasks_with_many_different_needs_share_the_turns_of_their_author() {
-        let master = Node::start().await;
-        let mut leader = leader_beside(&master).await;
-        let [author, other] = [(); 2].map(|()| PeerId::random());
-        for cores in 1..20 {
-            let task = log_tasks(&leader, author, "slow", &format!("cores={cores}"), 1).await[0];
-            leader.enqueue(task);
-        }
-
-        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
-        leader.enqueue(of_other);
-        assert_eq!(position(&leader, of_other), Some(1));
-
-        drop(leader);
-        master.stop().await;
-    }
-}
+mod tests;

@@ -1,11 +1,15 @@
 //! Sans-IO: the resources that assigned tasks have reserved on each member: the amounts in their
 //! needs, and a slot of their handler.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use ipfs_kit_base::NodeId;
 use ipfs_kit_cluster::model::{Needs, TaskId, handlers};
 
+use super::slots::Demand;
 use crate::offer::Offer;
 
 const CORES: &str = "cores";
@@ -68,10 +72,13 @@ impl Account {
 
     /// Adds a task to the sums or subtracts it, depending on `change`.
     fn count(&mut self, kind: &str, needs: &Needs, change: fn(u64, u64) -> u64) {
-        let apply = |amounts: &mut Amounts, name: &str, by| match change(amount(amounts, name), by)
-        {
-            0 => amounts.remove(name),
-            sum => amounts.insert(name.into(), sum),
+        let apply = |amounts: &mut Amounts, name: &str, by| match (
+            change(amount(amounts, name), by),
+            amounts.get_mut(name),
+        ) {
+            (0, _) => drop(amounts.remove(name)),
+            (sum, Some(stored)) => *stored = sum,
+            (sum, None) => drop(amounts.insert(name.into(), sum)),
         };
 
         apply(&mut self.tasks, kind, 1);
@@ -90,8 +97,7 @@ fn names_cores(needs: &Needs) -> bool {
 #[derive(Debug)]
 struct Reservation {
     node: NodeId,
-    kind: String,
-    needs: Needs,
+    demand: Arc<Demand>,
 }
 
 /// The reservations on all members.
@@ -149,28 +155,28 @@ impl Reservations {
         self.tasks.get(task).map(|reservation| reservation.node)
     }
 
-    pub(super) fn reserve(&mut self, task: TaskId, node: NodeId, kind: &str, needs: Needs) {
+    pub(super) fn reserve(&mut self, task: TaskId, node: NodeId, demand: &Arc<Demand>) {
         self.release(&task);
-        self.members
-            .entry(node)
-            .or_default()
-            .count(kind, &needs, u64::saturating_add);
+        self.members.entry(node).or_default().count(
+            &demand.kind,
+            &demand.needs,
+            u64::saturating_add,
+        );
         self.tasks.insert(
             task,
             Reservation {
                 node,
-                kind: kind.into(),
-                needs,
+                demand: demand.clone(),
             },
         );
         self.changed.insert(node);
     }
 
     pub(super) fn release(&mut self, task: &TaskId) {
-        if let Some(Reservation { node, kind, needs }) = self.tasks.remove(task)
+        if let Some(Reservation { node, demand }) = self.tasks.remove(task)
             && let Some(account) = self.members.get_mut(&node)
         {
-            account.count(&kind, &needs, u64::saturating_sub);
+            account.count(&demand.kind, &demand.needs, u64::saturating_sub);
             self.changed.insert(node);
         }
     }
@@ -235,11 +241,27 @@ impl Reservations {
 
 #[cfg(test)]
 mod tests {
+    use ipfs_kit_base::PeerId;
+    use ipfs_kit_cluster::model::{ClusterId, TaskSpec};
+
     use ipfs_kit_cluster::model::needs::NEEDS;
 
     use super::*;
 
     const NODE: NodeId = NodeId(1);
+
+    fn demand(needs: &str) -> Arc<Demand> {
+        Demand::of(&TaskSpec {
+            cluster: ClusterId([0; 32]),
+            author: PeerId::random(),
+            nonce: [0; 16],
+            kind: "a".into(),
+            input: None,
+            params: [(NEEDS.into(), needs.into())].into(),
+            not_after_ms: 0,
+            priority: 0,
+        })
+    }
 
     fn needs(text: &str) -> Needs {
         Needs::of(&[(NEEDS.to_owned(), text.to_owned())].into()).unwrap()
@@ -250,7 +272,7 @@ mod tests {
         all.offer(NODE, &["#cores=4".into(), "#gpus=2".into(), "#ssd".into()]);
         (0..)
             .zip(tasks)
-            .for_each(|(n, text)| all.reserve(TaskId([n; 32]), NODE, "a", needs(text)));
+            .for_each(|(n, text)| all.reserve(TaskId([n; 32]), NODE, &demand(text)));
         all
     }
 

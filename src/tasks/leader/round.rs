@@ -22,7 +22,7 @@ use crate::plan::{
     scheduler::{PATIENCE_MS, Placement, TaskRequirements, WorkerView},
 };
 
-/// The maximum number of assignments in one round, and so in one proposal.
+/// A round ends when it has assigned this many tasks, which share a proposal.
 const MAX_ASSIGN: usize = MAX_WINDOW;
 /// The maximum number of members that are compared for a task besides its holders, and that are
 /// earmarked for one class of large tasks.
@@ -30,7 +30,7 @@ pub(super) const SHORTLIST: usize = 8;
 
 /// An assignment that the scheduler has chosen.
 pub(super) struct Choice {
-    pub task: TaskId,
+    pub tasks: Vec<TaskId>,
     pub node: NodeId,
     /// The number of the attempt, from 1.
     pub attempt: u32,
@@ -42,6 +42,8 @@ struct Round {
     /// The demands of earlier tasks that wait for any member.
     unmet: HashMap<Lane, Arc<Demand>>,
     chosen: Vec<Choice>,
+    /// The number of tasks in `chosen`.
+    assigned: usize,
 }
 
 /// A task's request for a slot.
@@ -84,12 +86,20 @@ impl Leader {
         round.chosen
     }
 
-    /// The member for a new task without an input, while the queue is empty.
-    pub(super) fn choose_at_once(&mut self, demand: Arc<Demand>, now: u64) -> Option<NodeId> {
+    /// Reserves a member for the first of some new tasks without an input, while the queue is
+    /// empty. Returns it with the number of tasks that it takes. `load` counts all assigned and new
+    /// tasks.
+    pub(super) fn place_new(
+        &mut self,
+        demand: &Arc<Demand>,
+        tasks: &[TaskId],
+        load: usize,
+        now: u64,
+    ) -> Option<(NodeId, usize)> {
         self.update_slots(now);
 
         let task = SlotRequest {
-            demand,
+            demand: demand.clone(),
             target: Target::Any,
             position: None,
             holders: BTreeSet::new(),
@@ -101,7 +111,65 @@ impl Leader {
             now,
             ..Round::default()
         };
-        self.choose(&round, &task)
+        let node = self.choose(&round, &task)?;
+        Some((node, self.fill(&round, &task, node, tasks, load)))
+    }
+
+    /// Reserves a chosen member for the first of `tasks`, and for further ones until it has its
+    /// share of `load`. Returns their number. Each member gets as many as by turns, but a batch wakes
+    /// few of them.
+    fn fill(
+        &mut self,
+        round: &Round,
+        task: &SlotRequest,
+        node: NodeId,
+        tasks: &[TaskId],
+        load: usize,
+    ) -> usize {
+        let demand = &task.demand;
+        let limit = match tasks {
+            [_] => 0,
+            _ => self.share_of(round, task, node, load),
+        };
+
+        let mut count = 0;
+        for id in tasks {
+            let has_room = || {
+                let obstacle = self
+                    .reservations
+                    .obstacle(node, &demand.kind, &demand.needs);
+                obstacle.is_none() && self.reservations.load(node) < limit
+            };
+            if count > 0 && !has_room() {
+                break;
+            }
+            self.reservations.reserve(*id, node, demand);
+            count += 1;
+        }
+        count
+    }
+
+    /// How many tasks a member may have, if the members of its role have `load` in all.
+    fn share_of(&self, round: &Round, task: &SlotRequest, node: NodeId, load: usize) -> u32 {
+        let (Some(session), Some(worker)) = (
+            self.sessions.get(&node),
+            self.worker_view(node, &task.demand),
+        ) else {
+            return 0;
+        };
+        if self.reliability.is_unreliable(node, round.now) {
+            return 0;
+        }
+
+        let room = match self.may_prefetch(round, task, &worker) {
+            true => self
+                .prefetch
+                .window(node, &task.demand.kind, worker.capacity),
+            false => worker.capacity,
+        };
+        let slots = self.slots_by_role.get(&session.role).copied().unwrap_or(0);
+        let share = load as u64 * u64::from(worker.capacity) / slots.max(1);
+        share.min(room.into()) as u32
     }
 
     /// Reviews the tasks that wait for a holder which has left, is drained or no longer responds.
@@ -137,7 +205,7 @@ impl Leader {
         );
 
         while let Some((key, lane)) = heads.pop_first() {
-            if round.chosen.len() == MAX_ASSIGN {
+            if round.assigned >= MAX_ASSIGN {
                 self.pending.lanes.wake_target(lane.target);
             } else if self.serve(round, key, lane)
                 && let Some(next) = self.pending.lanes.after(lane, key).next()
@@ -147,7 +215,7 @@ impl Leader {
         }
     }
 
-    /// Tries to assign a task; returns whether the next one of its lane is tried too.
+    /// Tries to assign tasks of an entry; returns whether the next one of its lane is tried too.
     fn serve(&mut self, round: &mut Round, key: QueueKey, lane: Lane) -> bool {
         // Another of its lanes may have assigned it.
         let Some(queued) = self.pending.queue.get(&key) else {
@@ -168,16 +236,18 @@ impl Leader {
             return self.keep_waiting(round, &task);
         };
 
-        let id = key.task;
         if has_input {
-            self.pending.held.insert(id, task.holders.contains(&node));
+            let is_held = task.holders.contains(&node);
+            self.pending.held.insert(key.task, is_held);
         }
-        self.pending.take(id, node);
-        self.reservations
-            .reserve(id, node, &task.demand.kind, task.demand.needs.clone());
+
+        let next = self.pending.next_tasks(key).to_vec();
+        let load = self.reservations.len() + next.len();
+        let count = self.fill(round, &task, node, &next, load);
         self.update_slots(round.now);
+        round.assigned += count;
         round.chosen.push(Choice {
-            task: id,
+            tasks: self.pending.take(key, count),
             node,
             attempt: task.attempts + 1,
         });

@@ -35,7 +35,7 @@ impl TaskClass {
     }
 }
 
-/// The turn of a task.
+/// The turn of a task, or the first of the consecutive turns of several.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn {
     pub class: TaskClass,
@@ -97,12 +97,13 @@ impl Turns {
         }
     }
 
-    /// Gives a task the turn of [`Turns::next`]; it waits until [`Turns::end`].
-    pub(crate) fn give(&mut self, task: &TaskRecord) -> Turn {
+    /// Gives `count` tasks the turns from that of [`Turns::next`] on. They wait under the id of the
+    /// first until [`Turns::end`].
+    pub(crate) fn give(&mut self, task: &TaskRecord, count: usize) -> Turn {
         let turn = self.next(task);
         if task.attempts == 0 {
-            self.last
-                .insert((turn.author, turn.class.kind), turn.number);
+            let last = turn.number + count as i64 - 1;
+            self.last.insert((turn.author, turn.class.kind), last);
         }
         self.waiting
             .entry(turn.class)
@@ -111,15 +112,27 @@ impl Turns {
         turn
     }
 
-    /// Returns a turn to its author, whose task was evicted from the full queue.
-    pub(super) fn give_back(&mut self, turn: Turn) {
-        if let Some(last) = self
-            .last
-            .get_mut(&(turn.author, turn.class.kind))
-            .filter(|last| **last == turn.number)
+    /// Returns the turns of `count` tasks to their author, after they were evicted from the full
+    /// queue.
+    pub(super) fn give_back(&mut self, turn: Turn, count: usize) {
+        if let Some(last) = self.last.get_mut(&(turn.author, turn.class.kind))
+            && *last == turn.number + count as i64 - 1
         {
-            *last -= 1;
+            *last = turn.number - 1;
         }
+    }
+
+    /// The turn of the tasks that still wait under the id `first`, after `count` have had theirs.
+    pub(super) fn skip(&mut self, first: TaskId, turn: Turn, count: usize) -> Turn {
+        let later = Turn {
+            number: turn.number + count as i64,
+            position: turn.position + count as i64,
+            ..turn
+        };
+        let waiting = self.waiting.entry(turn.class).or_default();
+        waiting.remove(&(turn.number, first));
+        waiting.insert((later.number, first));
+        later
     }
 
     /// Advances the virtual time to the position of a task that has had its turn.

@@ -1,9 +1,9 @@
 //! The worker's side of a session: finds the leader, sends heartbeats and outcomes, runs the
 //! assigned tasks, and connects to another master when the leader stops responding or is replaced.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures::{AsyncReadExt, AsyncWriteExt};
+use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -61,7 +61,7 @@ const OVERLOAD_TTL_MS: u64 = 15_000;
 /// The interval of [`Runner::tick`].
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of messages queued in each direction of a session.
-const QUEUE_SIZE: usize = 64;
+const QUEUE_SIZE: usize = 256;
 /// The backoff between attempts to read the outbox. It grows to a minute, because each attempt logs
 /// an error and a failing disk needs an operator.
 const STORAGE_BACKOFF: Backoff = Backoff {
@@ -522,11 +522,9 @@ async fn run_session(
     Ok(end)
 }
 
-async fn read(
-    mut reader: futures::io::ReadHalf<ipfs_kit_net::Stream>,
-    out: mpsc::Sender<ToWorker>,
-) {
-    while let Ok(Some(message)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+async fn read(reader: futures::io::ReadHalf<ipfs_kit_net::Stream>, out: mpsc::Sender<ToWorker>) {
+    let mut messages = pin!(frame::read_all(reader, MAX_FRAME_BYTES));
+    while let Some(Ok(message)) = messages.next().await {
         if out.send(message).await.is_err() {
             break;
         }
@@ -563,9 +561,11 @@ async fn serve(
     let mut seq = 0u64;
     let mut last_ack = boot_ms();
     let mut acknowledged = false;
+    let mut received = Vec::new();
     tokio::pin!(successor);
 
-    loop {
+    'session: loop {
+        let sendable = outgoing.len().min(to_leader.capacity().max(1));
         tokio::select! {
             biased;
             _ = &mut successor => break,
@@ -603,44 +603,48 @@ async fn serve(
                     Err(e) => debug!("failed to read outcomes from the outbox: {e}"),
                 }
             }
-            message = from_leader.recv() => {
-                let Some(message) = message else { break };
-                match message {
-                    ToWorker::BeatAck { seq } => {
-                        last_ack = boot_ms();
-                        acknowledged = true;
-                        runner.guard().acknowledged(seq);
+            count = from_leader.recv_many(&mut received, QUEUE_SIZE) => {
+                if count == 0 {
+                    break;
+                }
+                for message in received.drain(..) {
+                    match message {
+                        ToWorker::BeatAck { seq } => {
+                            last_ack = boot_ms();
+                            acknowledged = true;
+                            runner.guard().acknowledged(seq);
+                        }
+                        // The leader reassigns the task when it learns of the shutdown.
+                        ToWorker::Assign { .. } if worker.stopping.is_cancelled() => {}
+                        ToWorker::Assign { task, fence, spec } => {
+                            hint_leader(worker, &spec);
+                            runner.assign(task, fence, *spec);
+                        }
+                        ToWorker::Cancel { task, fence } => runner.cancel(task, fence),
+                        ToWorker::CompleteAck { seq, verdict } => runner.settle(seq, verdict),
+                        ToWorker::Masters { masters } => update_masters(&worker.link, masters),
+                        ToWorker::HoldsQuery { query, cid } => {
+                            let held = worker.data.holds(cid);
+                            let to_leader = to_leader.clone();
+                            group.spawn("holds query", async move {
+                                let held = held.await;
+                                let _ = to_leader.send(ToLeader::Holds { query, held }).await;
+                            });
+                        }
+                        ToWorker::Redirect { leader, masters } => {
+                            update_masters(&worker.link, masters);
+                            worker.link.set_leader(leader);
+                            break 'session;
+                        }
+                        ToWorker::Welcome { .. } | ToWorker::Refused(_) => break 'session,
                     }
-                    // The leader reassigns the task when it learns of the shutdown.
-                    ToWorker::Assign { .. } if worker.stopping.is_cancelled() => {}
-                    ToWorker::Assign { task, fence, spec } => {
-                        hint_leader(worker, &spec);
-                        runner.assign(task, fence, *spec);
-                    }
-                    ToWorker::Cancel { task, fence } => runner.cancel(task, fence),
-                    ToWorker::CompleteAck { seq, verdict } => runner.settle(seq, verdict),
-                    ToWorker::Masters { masters } => update_masters(&worker.link, masters),
-                    ToWorker::HoldsQuery { query, cid } => {
-                        let held = worker.data.holds(cid);
-                        let to_leader = to_leader.clone();
-                        group.spawn("holds query", async move {
-                            let held = held.await;
-                            let _ = to_leader.send(ToLeader::Holds { query, held }).await;
-                        });
-                    }
-                    ToWorker::Redirect { leader, masters } => {
-                        update_masters(&worker.link, masters);
-                        worker.link.set_leader(leader);
-                        break;
-                    }
-                    ToWorker::Welcome { .. } | ToWorker::Refused(_) => break,
                 }
             }
             messages = runner.advance(outcomes) => outgoing.extend(messages),
             // Reserve before removing from the queue, so that no message is lost with the session.
-            permit = to_leader.reserve(), if !outgoing.is_empty() => {
-                let Ok(permit) = permit else { break };
-                if let Some(next) = outgoing.pop_front() {
+            permits = to_leader.reserve_many(sendable), if !outgoing.is_empty() => {
+                let Ok(permits) = permits else { break };
+                for (permit, next) in permits.zip(outgoing.drain(..sendable)) {
                     permit.send(next);
                 }
             }

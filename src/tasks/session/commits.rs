@@ -10,7 +10,7 @@ use ipfs_kit_cluster::{
     link::session::{MAX_RUNNING, Verdict},
     model::{ClusterError, Fence, Outcome, TaskId, batch},
     raft::{ProposeError, Raft},
-    state::{Command, Reply, Request},
+    state::{Command, Reply, TaskCommand},
 };
 
 /// An upper bound of the size of a command, without the message of a failure.
@@ -32,21 +32,19 @@ impl Report {
         }
     }
 
-    fn request(&self, node: NodeId) -> Request {
-        let holders = match &self.outcome {
-            Outcome::Success {
-                result: Some(_), ..
-            } => vec![node],
-            _ => Vec::new(),
-        };
-        Request::once(Command::Complete {
-            task: self.task,
-            fence: self.fence,
-            node,
-            outcome: self.outcome.clone(),
-            holders,
-        })
+    /// Whether one command can report both.
+    fn is_like(&self, other: &Report) -> bool {
+        self.fence == other.fence && self.outcome == other.outcome
     }
+}
+
+fn command(node: NodeId, alike: &[Report]) -> Command {
+    Command::from(TaskCommand::Report {
+        tasks: alike.iter().map(|report| report.task).collect(),
+        node,
+        fence: alike[0].fence,
+        outcome: alike[0].outcome.clone(),
+    })
 }
 
 /// The sequence numbers of outcomes, with their verdicts.
@@ -103,12 +101,16 @@ async fn commit(raft: Raft, node: NodeId, mut reports: Vec<Report>) -> Progress 
     let mut retry = Retry::new(retry::CONNECT);
 
     loop {
-        let requests = reports.iter().map(|report| report.request(node));
-        match raft.propose(requests.collect()).await {
+        let runs = || reports.chunk_by(Report::is_like);
+        let commands = runs().map(|run| command(node, run)).collect();
+        match raft.propose_all(commands).await {
             Ok(replies) => {
-                let mut replies = replies.into_iter();
+                let each = runs().zip(&replies).flat_map(|(run, reply)| {
+                    run.iter().map(|report| verdict_of(reply, &report.task))
+                });
+                let mut each = Vec::from_iter(each).into_iter();
                 reports.retain(|report| {
-                    let verdict = replies.next().and_then(verdict_of);
+                    let verdict = each.next().flatten();
                     verdicts.extend(verdict.map(|verdict| (report.seq, verdict)));
                     verdict.is_none()
                 });
@@ -131,9 +133,12 @@ async fn commit(raft: Raft, node: NodeId, mut reports: Vec<Report>) -> Progress 
 }
 
 /// `None` if the outcome has to be proposed again.
-fn verdict_of(reply: Reply) -> Option<Verdict> {
+fn verdict_of(reply: &Reply, task: &TaskId) -> Option<Verdict> {
     match reply {
-        Reply::Completed { .. } => Some(Verdict::Accepted),
+        Reply::Tasks { exceptions, .. } => match exceptions.iter().find(|(id, _)| id == task) {
+            Some((_, reply)) => verdict_of(reply, task),
+            None => Some(Verdict::Accepted),
+        },
         Reply::Refused {
             kind: Kind::Busy, ..
         } => None,

@@ -91,6 +91,8 @@ type Changes = BTreeMap<(&'static str, Vec<u8>), Option<Vec<u8>>>;
 pub struct Outbox {
     kv: Arc<dyn Kv>,
     waiting: BTreeMap<u64, PendingOutcome>,
+    /// The attempts of the outcomes in `waiting`, each with its sequence number.
+    attempts: BTreeSet<(TaskId, Fence, u64)>,
     /// Accepted outcomes that were sent again.
     resent: BTreeMap<u64, PendingOutcome>,
     next_seq: u64,
@@ -165,8 +167,10 @@ impl Outbox {
         }
 
         let next_seq = waiting.keys().next_back().map_or(0, |last| last + 1);
+        let attempt = |(seq, entry): (&u64, &PendingOutcome)| (entry.task, entry.fence, *seq);
         Ok(Outbox {
             kv,
+            attempts: waiting.iter().map(attempt).collect(),
             waiting,
             resent: BTreeMap::new(),
             next_seq,
@@ -183,6 +187,7 @@ impl Outbox {
     pub(super) fn stage(&mut self, entry: PendingOutcome) -> u64 {
         let seq = self.next_seq;
         let has_output = entry.has_output();
+        self.attempts.insert((entry.task, entry.fence, seq));
         self.waiting.insert(seq, entry);
         self.next_seq += 1;
 
@@ -221,6 +226,7 @@ impl Outbox {
             self.removed.insert(entry.accepted_key());
             entry
         } else if let Some(entry) = self.waiting.remove(&seq) {
+            self.attempts.remove(&(entry.task, entry.fence, seq));
             if !self.unsaved.remove(&seq) {
                 self.stage_row(seq);
             }
@@ -387,6 +393,12 @@ impl Outbox {
     pub fn is_full(&self) -> bool {
         // An outcome changes at most two rows.
         self.waiting.len() >= MAX_WAITING || self.changes.len() > 2 * MAX_WAITING
+    }
+
+    /// Whether the outcome of this attempt, or of a later one at its task, is pending.
+    pub(super) fn has_outcome(&self, task: TaskId, fence: Fence) -> bool {
+        let next = self.attempts.range((task, fence, 0)..).next();
+        next.is_some_and(|(other, ..)| *other == task)
     }
 
     /// An undecided outcome by its sequence number.

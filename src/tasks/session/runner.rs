@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::OptionFuture;
+use futures::{FutureExt, future::OptionFuture};
 use tokio::{
     sync::{Semaphore, mpsc},
     task::JoinError,
@@ -208,11 +208,7 @@ impl Runner {
     /// task.
     pub fn assign(&mut self, task: TaskId, fence: Fence, mut spec: TaskSpec) {
         let is_retry = spec.params.remove(RETRY).is_some();
-        if self
-            .outbox
-            .iter()
-            .any(|pending| pending.task == task && pending.fence >= fence)
-        {
+        if self.outbox.has_outcome(task, fence) {
             return;
         }
         if let Some(old) = self.running.get(&task) {
@@ -420,13 +416,19 @@ impl Runner {
         let resending = self.outbox.resend_awaits_write();
         let sendable = tokio::select! {
             biased;
-            Some((seq, verdict)) = self.settled.recv() => {
-                self.settling.remove(&seq);
-                self.outbox.stage_decision(seq, verdict == Verdict::Accepted, (self.log_ms)());
+            Some(first) = self.settled.recv() => {
+                let now_ms = (self.log_ms)();
+                for (seq, verdict) in with_queued(first, &mut self.settled) {
+                    self.settling.remove(&seq);
+                    self.outbox.stage_decision(seq, verdict == Verdict::Accepted, now_ms);
+                }
                 BTreeSet::new()
             }
             Some(written) = OptionFuture::from(self.writing.as_mut()) => self.end_write(written),
-            Some(ended) = outcomes.recv() => self.receive(ended),
+            Some(first) = outcomes.recv() => {
+                let ended = with_queued(first, outcomes);
+                ended.filter_map(|ended| self.receive(ended)).collect()
+            }
             () = self.stopping.cancelled(), if self.stop.is_none() => BTreeSet::new(),
         };
         self.continue_stop();
@@ -449,8 +451,8 @@ impl Runner {
             .collect()
     }
 
-    /// Handles the end of an attempt, and returns the outcomes that may be sent now.
-    fn receive(&mut self, ended: PendingOutcome) -> BTreeSet<u64> {
+    /// Handles the end of an attempt, and returns the number of its outcome if that may be sent now.
+    fn receive(&mut self, ended: PendingOutcome) -> Option<u64> {
         // The stop may be the cause. The leader takes back the attempts that a stopping member does
         // not list, and does not count them.
         let is_retryable = matches!(
@@ -462,17 +464,17 @@ impl Runner {
         );
         if is_retryable && self.stopping.is_cancelled() {
             self.forget(&ended);
-            return BTreeSet::new();
+            return None;
         }
 
         if !ended.has_output() {
-            return [self.stage(ended)].into();
+            return Some(self.stage(ended));
         }
 
         self.results.push_front((ended.task, time::since_boot()));
         self.results.truncate(MAX_RESULTS);
         self.stage(ended);
-        BTreeSet::new()
+        None
     }
 
     fn forget(&mut self, ended: &PendingOutcome) {
@@ -573,9 +575,14 @@ impl Runner {
         if self.settling.contains(&seq) {
             return;
         }
-        let Some(applying) = self.apply(seq, verdict) else {
+        let Some(mut applying) = self.apply(seq, verdict) else {
             return;
         };
+        // Without a result there is nothing to wait for, and no row that a resend depends on.
+        let has_output = self.outbox.get(seq).is_some_and(PendingOutcome::has_output);
+        if !has_output && (&mut applying).now_or_never().is_some() {
+            return self.outbox.stage_decision(seq, false, 0);
+        }
 
         self.settling.insert(seq);
         let applied = self.applied.clone();
@@ -615,6 +622,11 @@ impl Runner {
             }
         })
     }
+}
+
+/// A received message, and those that are queued behind it.
+fn with_queued<T>(first: T, queue: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> {
+    std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()))
 }
 
 /// The message that reports an outcome to the leader.

@@ -3,6 +3,7 @@
 
 use std::{
     collections::VecDeque,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -11,7 +12,7 @@ use std::{
 };
 
 use futures::{
-    AsyncReadExt, AsyncWriteExt, FutureExt,
+    AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt,
     future::{Fuse, FusedFuture},
 };
 use tokio::sync::{Semaphore, mpsc};
@@ -151,15 +152,17 @@ async fn serve(
     )
     .await?;
 
-    let (mut reader, mut writer) = stream.split();
+    let (reader, mut writer) = stream.split();
     let (read, from_worker) = mpsc::channel::<ToLeader>(MAX_QUEUED_FRAMES);
     let group = server.link.tasks.child();
     let link = server.link.clone();
     group.spawn("session reader", async move {
-        while let Ok(Some(message)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+        let mut messages = pin!(frame::read_all(reader, MAX_FRAME_BYTES));
+        while let Some(Ok(message)) = messages.next().await {
             // The member's release may have been unknown when the session began.
-            let is_outdated =
-                !link.net.filter().admitted().to_content(&peer) && link.is_outdated(&peer);
+            let is_outdated = matches!(message, ToLeader::Beat { .. })
+                && !link.net.filter().admitted().to_content(&peer)
+                && link.is_outdated(&peer);
             if is_outdated || read.send(message).await.is_err() {
                 return;
             }
@@ -342,6 +345,7 @@ async fn forward(
     let mut leads = server.raft.watch_leads();
     let mut masters = server.link.watch_masters();
     let mut received = Vec::new();
+    let mut scheduled = Vec::new();
     let mut commits = Commits::new(server.raft.clone(), node);
     let timeout = || HEARTBEAT_TIMEOUT + patience(&server.link);
     let silence = tokio::time::sleep(timeout());
@@ -418,11 +422,16 @@ async fn forward(
                 }
                 continue;
             }
-            message = from_scheduler.recv() => match message {
-                Some(message) => message,
+            count = from_scheduler.recv_many(&mut scheduled, MAX_QUEUED_FRAMES) => {
                 // The leader's task has ended the session.
-                None => break Ok(()),
-            },
+                if count == 0 {
+                    break Ok(());
+                }
+                for message in scheduled.drain(..) {
+                    write(to_worker, message).await?;
+                }
+                continue;
+            }
             changed = masters.changed() => match changed {
                 Ok(()) => ToWorker::Masters { masters: server.link.masters() },
                 Err(_) => break Ok(()),

@@ -373,7 +373,7 @@ async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult
         pin: false,
         hidden: true,
         ignore_files: &[],
-        hold: context.owner.clone(),
+        hold: context.hold_owner(),
         ..AddOptions::default()
     };
     if let Some(chunker) = context.params.get(CHUNKER) {

@@ -157,13 +157,15 @@ impl DataPlane for TaskRunner {
     }
 
     fn confirmed(&self, task: TaskId, fence: Fence, result: Option<Cid>) -> BoxFuture<'static, ()> {
+        // An attempt without a result has released its holds itself.
+        let Some(cid) = result else {
+            return Box::pin(ready(()));
+        };
+
         let runner = self.clone();
         Box::pin(async move {
             let attempt = attempt_owner(&task, &fence);
             let cluster = cluster_owner(&task, &fence);
-            let Some(cid) = result else {
-                return runner.release(&attempt).await;
-            };
 
             if let Err(error) = runner
                 .content

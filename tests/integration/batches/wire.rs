@@ -335,7 +335,7 @@ async fn calls(author: &Author) {
         "{bodies:?}"
     );
 
-    // One spec of a batch stands alone with its proof, except where released members check it too.
+    // One spec of a batch stands alone with its proof, except on the topics of single specs.
     let pair = [author.spec("noop"), good];
     let signature = [PROOF_TAG, &[1, 1], &pair[1].id().0, &author.sign(&pair)].concat();
     let proven = SignedSpec {
@@ -348,19 +348,9 @@ async fn calls(author: &Author) {
         ..proven.clone()
     };
 
-    let submit = async |signed: &SignedSpec| {
-        author
-            .call(cbor!({"submit" => to_value(signed)}).unwrap())
-            .await
-    };
-    assert_eq!(
-        field::<TaskId>(&submit(&proven).await, "receipt.body.accepted.task"),
-        pair[0].id()
-    );
-    assert_eq!(
-        field::<String>(&submit(&forged).await, "error.kind"),
-        "denied"
-    );
+    let verify = |signed: &SignedSpec| signed.verify(&pair[0].cluster, time::unix_ms());
+    assert_eq!(verify(&proven).unwrap(), pair[0].id());
+    assert!(verify(&forged).is_err());
     assert!(
         read_specs(
             &Payload::pack(vec![proven], random::u64)[0],

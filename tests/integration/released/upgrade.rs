@@ -3,12 +3,13 @@
 //! show all of them, and a new leecher must read them.
 
 mod spread;
+mod tasks;
 
 use std::{fs, process::Output};
 
 use serde_json::{Value, json};
 
-use self::spread::Spread;
+use self::{spread::Spread, tasks::Tasks};
 use super::{Mixed, eventually_includes, has_current_level, includes, stop, voters};
 use crate::common::{Daemon, Start, binary_path, program, with_role};
 
@@ -120,13 +121,15 @@ struct Stored {
     /// The dataset's versions, the newest first.
     versions: Vec<Value>,
     jobs: Vec<Value>,
+    /// The jobs that wait for the last master's upgrade.
+    paused_jobs: Vec<String>,
     /// Paths, and the bytes that they lead to.
     files: Vec<(String, Vec<u8>)>,
     spread: Option<Spread>,
 }
 
 impl Stored {
-    fn write_through(&mut self, member: &Member) {
+    fn write_through(&mut self, member: &Member, is_paused: bool) {
         let round = self.versions.len() + 1;
         println!("round {round}, through {}", member.name);
 
@@ -145,7 +148,12 @@ impl Stored {
         let job = member.json(&format!(
             "job run word-count --over {input} --chunk 1 --detach"
         ));
-        self.finish(member, text(&job, "id"));
+        self.paused_jobs.push(text(&job, "id").into());
+        if !is_paused {
+            for id in std::mem::take(&mut self.paused_jobs) {
+                self.finish(member, &id);
+            }
+        }
     }
 
     /// Adds a folder whose file `note` has its name. It is not pinned, so that only the cluster
@@ -335,7 +343,8 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     let waiting = members[w1].json(&format!(
         "job run word-count --over {input} --chunk 1 --needs w2 --detach"
     ));
-    let mut step = |members: &[Member], writers: &[usize]| {
+    let tasks = Tasks::submit(&members[w1], &members[w1..]);
+    let mut step = |members: &[Member], writers: &[usize], is_paused| {
         // Before the next push, which would send lost blocks again.
         if !stored.versions.is_empty() {
             stored.read_back(&mixed, &members[m1]);
@@ -345,23 +354,24 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
             if !stored.versions.is_empty() {
                 stored.check(members);
             }
-            stored.write_through(&members[*writer]);
+            stored.write_through(&members[*writer], is_paused);
             if let Some(spread) = &mut stored.spread {
                 spread.replace_through(&members[*writer], members);
             }
         }
         stored.check(members);
     };
-    step(&members, &[w1]);
+    step(&members, &[w1], false);
 
     // A new member writes under an old leader, then an old member under a new leader.
     members[m1].upgrade(&mixed);
     members[m3].lead();
-    step(&members, &[m1]);
+    step(&members, &[m1], false);
 
     members[m2].upgrade(&mixed);
     members[m2].lead();
-    step(&members, &[m3]);
+    tasks.end_one_while_paused(&members[m2]);
+    step(&members, &[m3], true);
     assert_eq!(
         members[m2].json("cluster status")["feature_level"],
         old_level
@@ -372,21 +382,22 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     members[m3]
         .daemon
         .status_when("the feature level rises", has_current_level);
-    step(&members, &[w1]);
+    step(&members, &[w1], false);
 
     members[w1].upgrade(&mixed);
-    step(&members, &[w1]);
+    step(&members, &[w1], false);
 
     members[w3].upgrade(&mixed);
-    step(&members, &[w2]);
+    step(&members, &[w2], false);
     members[w2].shows(
         &format!("job status {}", text(&waiting, "id")),
         &json!({"ended_ms": null}),
     );
 
     members[w2].upgrade(&mixed);
-    step(&members, &[w2]);
+    step(&members, &[w2], false);
     stored.finish(&members[w2], text(&waiting, "id"));
+    tasks.finish(&members[m1]);
 
     for member in &members {
         member.ok("repo gc");

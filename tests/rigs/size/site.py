@@ -262,7 +262,7 @@ class Site:
 
     def add_tasks(self) -> None:
         def submit(count: int) -> list[str]:
-            reply = self.call("POST /api/v2/tasks/batch?transient=true", {"tasks": [{"kind": "noop"}] * count, "direct": True})
+            reply = self.call("POST /api/v2/tasks/batch", {"tasks": [{"kind": "noop"}] * count, "direct": True})
             assert reply["accepted"] == count, reply["tasks"][-1]
             self.call(f"GET /api/v2/tasks/wait?id={reply['tasks'][-1]['id']}&timeout=1h")
             return [task["id"] for task in reply["tasks"]]

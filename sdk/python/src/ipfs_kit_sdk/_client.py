@@ -346,7 +346,7 @@ class AsyncIPFSClient(Base, MapCalls):
             order["params"] = task_params(order.get("params"), order.pop("needs", ()))
 
         body = {"tasks": orders, "direct": True, "timeout_ms": round(self._session.timeout * 1000)}
-        reply = await self._session.call(Request("POST /api/v2/tasks/batch", {"transient": True}, body=body))
+        reply = await self._session.call(Request("POST /api/v2/tasks/batch", body=body))
         if failed := [task for task in reply["tasks"] if task["error_kind"]]:
             raise TaskError(f"{len(failed)} of {len(orders)} tasks were not accepted, the first with: {failed[0]['error']}", reply)
         return list(reply["tasks"])

@@ -58,7 +58,7 @@ class TaskCalls:
             except TimeoutError:
                 raise errors.TimedOutError(f"the node was silent for over {session.timeout} s; it may have accepted the task") from None
 
-            return await session.call(Request("POST /api/v2/tasks", {"transient": True}, body=task | self._options()))
+            return await session.call(Request("POST /api/v2/tasks", body=task | self._options()))
 
     async def wait(self, id: str, timeout: float) -> Json:
         """The task, once it has ended."""

@@ -275,7 +275,7 @@ async fn submit(
             ))
         };
 
-        let submitting = retry_while_busy(|| client.submit(routes::TASKS_BATCH, &order));
+        let submitting = retry_while_busy(|| client.post(routes::TASKS_BATCH, &order));
         let submitting = with_waiting_line(context, "a master to accept the tasks", submitting);
         let answer = tokio::select! {
             answer = submitting => answer,

@@ -168,7 +168,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 
 /// Submits a task.
 async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
-    client.submit(routes::TASKS_SUBMIT, order).await
+    client.post(routes::TASKS_SUBMIT, order).await
 }
 
 pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {

@@ -129,7 +129,7 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
     masters.agree().await;
     let survivor = masters.leader(&masters.running()).await;
     let state = masters.raft(survivor).state().clone();
-    let records = state.tasks(None, None, 1_000).unwrap();
+    let records = state.all_tasks();
     assert_eq!(records.len(), usize::from(COUNT));
     for (n, reply) in &replies {
         let Reply::Task {
@@ -144,7 +144,7 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
         // A repeated request gets the same reply and changes nothing.
         assert_eq!(propose(*n, commands[usize::from(*n)].clone()).await, *reply);
     }
-    assert_eq!(state.tasks(None, None, 1_000).unwrap(), records);
+    assert_eq!(state.all_tasks(), records);
 
     // The last handles keep the stopped master's files locked.
     drop(under_way);

@@ -104,7 +104,7 @@ async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
         })
         .await;
         fill(&leader, 1).await;
-        assert_eq!(leader.state().tasks(None, None, 999).unwrap().len(), 110);
+        assert_eq!(leader.state().all_tasks().len(), 110);
         catch_up(dir.path(), &leader, &network, &tasks).await;
     }
 

@@ -1,17 +1,14 @@
-//! Tasks that share their commands and rows behave as those that have their own.
+//! At feature level 7, tasks that share their commands and rows behave as those that have their own.
 
 use proptest::prelude::*;
 
 use super::{
-    super::{
-        batch_commands::BatchCommand,
-        batch_rows::BatchId,
-        pruning::{MAX_PASSING, TRANSIENT_KEPT_MS},
-        upgrade::BATCH_LEVEL,
+    super::upgrade::{
+        BATCH_LEVEL,
+        tasks::{BatchCommand, BatchId, pruning::MAX_PASSING},
     },
     *,
 };
-use crate::model::TaskRecord;
 
 const TASKS: u8 = 80;
 const LIFE_MS: u64 = 3_600_000;
@@ -22,7 +19,7 @@ fn at_level(last: u32) -> TestMachine {
 
     // Both machines have as many entries, and so the same indexes.
     let admission = machine.state.meta().unwrap().last_admission;
-    for level in 1..=FEATURE_LEVEL {
+    for level in 1..=OLDEST_LEVEL {
         let level = level.min(last);
         machine.one(Command::RaiseLevel { level, admission });
     }
@@ -43,7 +40,7 @@ fn numbered(n: u8) -> TaskSpec {
     if n.is_multiple_of(17) {
         spec
     } else {
-        spec.transient(START_MS)
+        spec.created_at(START_MS)
     }
 }
 
@@ -126,10 +123,7 @@ fn events_by_task(events: Vec<Event>) -> BTreeMap<[u8; 32], Vec<Event>> {
     let mut by_task: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for event in events {
         let key = match &event {
-            Event::TaskSubmitted { id }
-            | Event::TaskAssigned { id, .. }
-            | Event::TaskRequeued { id, .. }
-            | Event::TaskEnded { id, .. } => id.0,
+            Event::Tasks(event) => event.run.batch.ids[0].0,
             Event::PinChanged { id, .. } => id.0,
             other => panic!("{other:?}"),
         };
@@ -160,7 +154,7 @@ fn rows_of_tasks(machine: &TestMachine) -> usize {
 
 /// Submits, assigns and completes transient tasks, with one entry for each step.
 fn run_batch(machine: &mut TestMachine, count: u8, result: Option<Cid>) -> Vec<TaskSpec> {
-    let transient = |n| spec(n, START_MS + LIFE_MS).transient(START_MS + u64::from(n));
+    let transient = |n| spec(n, START_MS + LIFE_MS).created_at(START_MS + u64::from(n));
     let specs: Vec<_> = (0..count).map(transient).collect();
 
     let fence = Fence {
@@ -192,7 +186,7 @@ fn run_batch(machine: &mut TestMachine, count: u8, result: Option<Cid>) -> Vec<T
 
 #[test]
 fn a_batch_has_one_command_for_each_step_and_its_tasks_are_pruned_with_it() {
-    let mut machine = at_level(FEATURE_LEVEL);
+    let mut machine = at_level(OLDEST_LEVEL);
     let specs = run_batch(&mut machine, 100, None);
     assert_eq!(rows_of_tasks(&machine), 100 + 2 * 5);
 
@@ -200,7 +194,7 @@ fn a_batch_has_one_command_for_each_step_and_its_tasks_are_pruned_with_it() {
         authors: vec![peer(200)],
         results: false,
     };
-    machine.time_ms += TRANSIENT_KEPT_MS;
+    machine.time_ms += MIN_KEPT_MS;
     machine.one(prune.clone());
     assert_eq!(machine.state.meta().unwrap().tasks, 100);
 
@@ -216,10 +210,10 @@ fn a_batch_has_one_command_for_each_step_and_its_tasks_are_pruned_with_it() {
 #[test]
 fn a_batch_is_pruned_only_for_its_author_and_with_leave_to_release_its_results() {
     for (author, results, left) in [(200, true, 0), (200, false, 3), (201, true, 3)] {
-        let mut machine = at_level(FEATURE_LEVEL);
+        let mut machine = at_level(OLDEST_LEVEL);
         run_batch(&mut machine, 3, Some(cid(1)));
 
-        machine.time_ms += 2 * TRANSIENT_KEPT_MS;
+        machine.time_ms += 2 * MIN_KEPT_MS;
         let authors = vec![peer(author)];
         machine.one(Command::Prune { authors, results });
 
@@ -235,7 +229,7 @@ fn set_records(machine: &TestMachine, tasks: u64) {
         ..machine.state.meta().unwrap()
     };
     let mut batch = Batch::new();
-    let record = records::encode_meta(&meta, FEATURE_LEVEL);
+    let record = records::encode_meta(&meta, OLDEST_LEVEL);
     batch.put(records::META, records::META_KEY, record);
     machine.kv.commit(batch, Durability::Lazy).unwrap();
 }
@@ -247,14 +241,14 @@ fn records_that_are_too_young_to_be_pruned_do_not_fill_the_state() {
 
     // Results may have to stay, so their records count.
     for (result, passing) in [(None, 100), (Some(cid(1)), 0)] {
-        let mut machine = at_level(FEATURE_LEVEL);
+        let mut machine = at_level(OLDEST_LEVEL);
         run_batch(&mut machine, 100, result);
         set_records(&machine, limit + passing - 1);
         let replies = [201, 202].map(|n| kind(&machine.one(another(n))));
         assert_eq!(replies, [None, Some(Kind::Busy)]);
 
         // They count again once they are passed over.
-        machine.time_ms += 2 * TRANSIENT_KEPT_MS;
+        machine.time_ms += 2 * MIN_KEPT_MS;
         machine.one(Command::Prune {
             authors: Vec::new(),
             results: true,
@@ -265,7 +259,7 @@ fn records_that_are_too_young_to_be_pruned_do_not_fill_the_state() {
 
 #[test]
 fn even_passing_records_have_a_limit() {
-    let machine = at_level(FEATURE_LEVEL);
+    let machine = at_level(OLDEST_LEVEL);
     set_records(&machine, MAX_PASSING + 5);
     let mut batch = Batch::new();
     let passing = records::encode(&(MAX_PASSING + 5));
@@ -350,7 +344,7 @@ proptest! {
                 prop_assert_eq!(events_by_task(expected.events), events_by_task(events));
             }
 
-            let all = |machine: &TestMachine| machine.state.tasks(None, None, usize::MAX).unwrap();
+            let all = |machine: &TestMachine| machine.state.all_tasks();
             let pins = |machine: &TestMachine| {
                 Vec::from_iter(machine.rows().into_iter().filter(|row| row.0 == records::PINS))
             };
@@ -377,7 +371,7 @@ proptest! {
             batched.time_ms += 7_000;
             prop_assert_eq!(single.entry(requests.clone()), batched.entry(requests));
 
-            let all = |machine: &TestMachine| machine.state.tasks(None, None, usize::MAX).unwrap();
+            let all = |machine: &TestMachine| machine.state.all_tasks();
             prop_assert_eq!(all(&single), all(&batched));
             prop_assert_eq!(single.state.meta().unwrap(), batched.state.meta().unwrap());
             for state in TaskState::ALL {

@@ -10,7 +10,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use ipfs_kit_base::cbor;
 
 use super::{
-    records::{META, META_KEY, MemberRow, ReplyRecord, TaskRow},
+    records::{META, META_KEY, MemberRow, ReplyRecord},
+    upgrade::tasks::TaskRow,
     *,
 };
 use crate::model::{Member, PinRecord, TaskRecord};
@@ -451,7 +452,7 @@ fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
         });
     }
 
-    let failures = world.state.task_failures(&task).unwrap();
+    let failures = world.state.run_of(&task).unwrap().unwrap().failures();
     assert_eq!(
         failures
             .iter()
@@ -471,15 +472,12 @@ fn attempts_are_returned_only_from_their_feature_level_on() {
     };
     assert_eq!(kind(&world.one(returned.clone())), Some(Kind::Conflict));
 
-    world.raise_level();
+    world.raise_level_to(OLDEST_LEVEL);
     world.one(returned.clone());
     let record = world.state.task(&task).unwrap().unwrap();
-    assert_eq!(
-        (record.state, record.attempts, record.error),
-        (TaskState::Pending, 0, None)
-    );
+    assert_eq!((record.state, record.attempts), (TaskState::Pending, 1));
 
-    world.assign(task, node, 1);
+    world.assign(task, node, 2);
     assert_eq!(
         world.entry(vec![Request::once(returned)]).events,
         [],

@@ -101,7 +101,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 fn requests(machine: &TestMachine, step: &Step) -> Vec<Request> {
-    let tasks = machine.state.tasks(None, None, 100).unwrap();
+    let tasks = machine.state.all_tasks();
     let once = |command| vec![Request::once(command)];
 
     match step {
@@ -164,7 +164,7 @@ fn check(machine: &TestMachine) {
     let peers: BTreeSet<_> = members.iter().map(|m| m.peer).collect();
     assert_eq!(peers.len(), members.len(), "a peer is one member");
 
-    let tasks = machine.state.tasks(None, None, usize::MAX).unwrap();
+    let tasks = machine.state.all_tasks();
     assert_eq!(meta.tasks, tasks.len() as u64);
     assert_eq!(
         meta.live_tasks,
@@ -173,7 +173,7 @@ fn check(machine: &TestMachine) {
 
     let mut indexed = 0;
     for state in TaskState::ALL {
-        let of_state = machine.state.tasks(Some(state), None, usize::MAX).unwrap();
+        let of_state = machine.state.tasks_in(state, None, usize::MAX).unwrap();
         assert!(of_state.iter().all(|t| t.state == state));
         assert!(of_state.is_sorted_by_key(|t| t.accepted_index));
         indexed += of_state.len();
@@ -245,7 +245,10 @@ proptest! {
                 snapshot = Some((log.len(), machine.rows()));
             }
             machine.time_ms += elapsed;
-            let requests = requests(&machine, step);
+            let mut requests = requests(&machine, step);
+            for request in requests.iter_mut().filter(|_| newest_level) {
+                request.command = runs::translate(&[request.command.clone()]).remove(0);
+            }
             let entry =
                 Entry { time_ms: machine.time_ms, proposer: FOUNDER, requests: requests.clone() };
             machine.index += 1;
@@ -269,20 +272,21 @@ proptest! {
             }
 
             for event in &applied.events {
-                match event {
-                    Event::TaskAssigned { id, node, fence } => {
-                        prop_assert!(fences.get(id).is_none_or(|last| fence > last), "fences grow");
-                        fences.insert(*id, *fence);
-                        let previous = owners.insert(*id, (*node, *fence));
-                        prop_assert!(previous.is_none(), "two owners of {id}");
+                let Event::Tasks(event) = event else { continue };
+                let attempt = event.run.attempt();
+                for id in event.run.ids() {
+                    match event.change {
+                        TaskChange::Assigned => {
+                            let (_, fence) = attempt.unwrap();
+                            prop_assert!(fences.insert(id, fence) < Some(fence), "fences grow");
+                            let previous = owners.insert(id, attempt.unwrap());
+                            prop_assert!(previous.is_none(), "two owners of {id}");
+                        }
+                        TaskChange::Requeued | TaskChange::Ended { was_assigned: true } => {
+                            prop_assert_eq!(owners.remove(&id), attempt);
+                        }
+                        _ => prop_assert_eq!(owners.remove(&id), None),
                     }
-                    Event::TaskRequeued { id, node, fence } => {
-                        prop_assert_eq!(owners.remove(id), Some((*node, *fence)));
-                    }
-                    Event::TaskEnded { id, attempt, .. } => {
-                        prop_assert_eq!(owners.remove(id), *attempt);
-                    }
-                    _ => {}
                 }
             }
 

@@ -6,7 +6,7 @@ mod formats;
 mod histories;
 mod holds;
 mod pruning;
-mod task_cache;
+mod runs;
 mod tasks;
 mod translation;
 mod typed_tables;
@@ -19,11 +19,13 @@ use ipfs_kit_store::{Batch, Durability, Kv, kv::MemoryKv};
 use super::{
     command::MAX_NOOP_BYTES,
     records::{REPLIES, REPLY_TIMES},
+    tasks::{MIN_KEPT_MS, TaskChange},
+    upgrade::tasks::{MAX_TASKS, RESERVED_TASKS},
     *,
 };
 use crate::model::{
-    ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskSpec, TaskState,
-    spec::MAX_LIFE_MS,
+    ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskRecord, TaskSpec,
+    TaskState, spec::MAX_LIFE_MS,
 };
 
 const START_MS: u64 = 1_800_000_000_000;
@@ -66,6 +68,16 @@ fn cid(n: u8) -> Cid {
     *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
         .unwrap()
         .cid()
+}
+
+impl<R: StateRead> StateReader<R> {
+    /// The records of all tasks, by id.
+    pub(crate) fn all_tasks(&self) -> Vec<TaskRecord> {
+        let of_state = |state| self.tasks_in(state, None, usize::MAX).unwrap();
+        let mut all = TaskState::ALL.map(of_state).concat();
+        all.sort_by_key(|record| record.id);
+        all
+    }
 }
 
 struct TestMachine {
@@ -117,7 +129,7 @@ impl TestMachine {
         // Through the encoding of the log, so that fields lost by it are found.
         let entry = &Entry::decode(&entry.encode()).unwrap();
         let tables = KvTables(self.kv.clone());
-        let mut view = Overlay::new(&tables);
+        let mut view = Overlay::with_index(&tables, self.state.tasks.clone());
         let applied = apply(&mut view, index, entry).unwrap();
         let mut batch = Batch::new();
         tables::fill(&mut batch, view.into_changes());

@@ -1,13 +1,13 @@
-//! Early deletion of transient tasks, the limit of task records, and reads during deletions.
+//! Up to feature level 7: early deletion of transient tasks, the limit of task records, and reads during deletions.
 
 use std::cell::RefCell;
 
 use proptest::prelude::*;
 
-use super::{super::pruning::TRANSIENT_KEPT_MS, *};
+use super::*;
 
 fn transient(n: u8, created_ms: u64) -> TaskSpec {
-    spec(n, START_MS + 3_600_000).transient(created_ms)
+    spec(n, START_MS + 3_600_000).created_at(created_ms)
 }
 
 fn success(result: Option<Cid>) -> Outcome {
@@ -17,7 +17,7 @@ fn success(result: Option<Cid>) -> Outcome {
 impl TestMachine {
     fn pruning() -> Self {
         let mut machine = TestMachine::founded();
-        machine.raise_level();
+        machine.raise_level_to(OLDEST_LEVEL);
         machine
     }
 
@@ -72,7 +72,7 @@ fn a_pruned_task_leaves_no_row_and_does_not_run_again() {
     let task = transient(1, START_MS);
     machine.run(&task, success(Some(cid(1))));
 
-    assert_eq!(machine.prune_after(TRANSIENT_KEPT_MS, true), (1, 1));
+    assert_eq!(machine.prune_after(MIN_KEPT_MS, true), (1, 1));
     assert_eq!(machine.prune_after(1, true), (0, 0));
     assert!(!machine.has_rows_of_tasks());
 
@@ -95,7 +95,7 @@ fn all_other_tasks_are_kept_for_the_usual_time() {
         "older masters write no index"
     );
 
-    machine.raise_level();
+    machine.raise_level_to(OLDEST_LEVEL);
     machine.run(&spec(1, START_MS + 3_600_000), success(None));
     machine.run(
         &transient(2, START_MS),
@@ -114,7 +114,7 @@ fn all_other_tasks_are_kept_for_the_usual_time() {
     machine.run(&transient(4, START_MS), success(Some(cid(1))));
     machine.run(&transient(5, START_MS + 600_000), success(None));
 
-    assert_eq!(machine.prune_after(2 * TRANSIENT_KEPT_MS, false), (6, 1));
+    assert_eq!(machine.prune_after(2 * MIN_KEPT_MS, false), (6, 1));
     assert!(!machine.state.can_prune(machine.time_ms).unwrap());
 
     machine.time_ms += 2 * TASK_KEPT_MS;
@@ -164,7 +164,7 @@ impl StateRead for PrunedMeanwhile {
         limit: usize,
     ) -> Result<Vec<Row>, StateError> {
         let rows = self.0.borrow().state.tables.range(table, from, to, limit);
-        self.0.borrow_mut().prune_after(2 * TRANSIENT_KEPT_MS, true);
+        self.0.borrow_mut().prune_after(2 * MIN_KEPT_MS, true);
         rows
     }
 }
@@ -187,7 +187,8 @@ fn lists_go_on_past_records_that_are_deleted_meanwhile() {
     assert_eq!(filled().pins_of(&cid(1), 9).unwrap().len(), 2);
 
     let state = filled();
-    let deleted = state.task(&specs[1].id()).unwrap().unwrap();
+    let deleted = state.tables.0.borrow().state.task(&specs[1].id());
+    let deleted = deleted.unwrap().unwrap();
     let page = |after| {
         state
             .tasks_in(TaskState::Completed, after, 2)
@@ -221,7 +222,7 @@ proptest! {
             let created_ms = START_MS + u64::from(n) * 70_000;
             match machine.run(&transient(n, created_ms), success(None)) {
                 Reply::Task { duplicate, .. } => prop_assert_eq!(ran.insert(n), !duplicate),
-                _ => prop_assert!(created_ms + TRANSIENT_KEPT_MS < machine.time_ms),
+                _ => prop_assert!(created_ms + MIN_KEPT_MS < machine.time_ms),
             }
             machine.prune_after(pause_ms, true);
         }

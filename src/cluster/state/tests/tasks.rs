@@ -17,7 +17,10 @@ fn a_completion_and_its_pin_are_one_step_and_a_late_one_is_stale() {
         }),
         Reply::Done { .. }
     ));
-    assert_eq!(machine.state.task_tried(&task).unwrap(), [a]);
+    assert_eq!(
+        machine.state.run_of(&task).unwrap().unwrap().detail.tried,
+        [a]
+    );
     let second = machine.assign(task, b, 2);
     assert!(second > first);
 
@@ -102,15 +105,15 @@ fn one_entry_may_accept_and_assign_a_task_but_assigns_it_once() {
         done.replies,
         vec![accepted, Reply::Assigned { task, fence }]
     );
+    let changes = done.events.iter().map(|event| match event {
+        Event::Tasks(event) => (event.change, event.run.first().id, event.run.attempt()),
+        other => panic!("{other:?}"),
+    });
     assert_eq!(
-        done.events,
-        vec![
-            Event::TaskSubmitted { id: task },
-            Event::TaskAssigned {
-                id: task,
-                node: w1,
-                fence
-            }
+        Vec::from_iter(changes),
+        [
+            (TaskChange::Accepted, task, None),
+            (TaskChange::Assigned, task, Some((w1, fence)))
         ]
     );
 
@@ -287,7 +290,7 @@ fn specs_expire_by_the_entrys_time_and_their_records_an_hour_later() {
         before_ms: u64::MAX,
     });
     assert!(machine.state.task(&good.id()).unwrap().is_none());
-    assert!(machine.state.tasks(None, None, 10).unwrap().is_empty());
+    assert!(machine.state.all_tasks().is_empty());
     assert_eq!(kind(&machine.one(submit(&good))), Some(Kind::Timeout));
     assert_eq!(machine.state.meta().unwrap().tasks, 0);
 }
@@ -327,21 +330,17 @@ fn only_expired_task_records_are_removed_with_the_pins_of_their_results() {
     });
 
     let forget = |machine: &mut TestMachine| {
-        let mut entries = 0;
-        loop {
-            let commands = machine.state.overdue(machine.time_ms).unwrap();
-            if commands.is_empty() {
-                return entries;
-            }
-            machine.entry(commands.into_iter().map(Request::once).collect());
-            entries += 1;
-        }
+        let before = machine.state.meta().unwrap().tasks;
+        let before_ms = machine.time_ms;
+        machine.one(Command::ForgetTasks { before_ms });
+        before - machine.state.meta().unwrap().tasks
     };
 
     assert_eq!(forget(&mut machine), 0);
     machine.time_ms += TASK_KEPT_MS + 1;
-    assert_eq!(forget(&mut machine), 2);
-    assert_eq!(machine.state.tasks(None, None, 10).unwrap().len(), 1);
+    assert_eq!(forget(&mut machine), FORGET_BATCH as u64);
+    assert!(forget(&mut machine) > 0);
+    assert_eq!(machine.state.all_tasks().len(), 1);
     assert_eq!(machine.state.pins_of(&cid(1), 10).unwrap().len(), 1);
 
     machine.time_ms = START_MS + 3_600_000 + TASK_KEPT_MS + 1;

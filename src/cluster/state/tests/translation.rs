@@ -8,7 +8,7 @@ fn task_errors_are_stored_as_released_and_translated_on_reading() {
     let mut machine = TestMachine::founded();
     // From the next level on, a returned attempt leaves no error.
     let admission = machine.state.meta().unwrap().last_admission;
-    for level in 1..crate::state::tasks::FREE_RETURN_LEVEL {
+    for level in 1..=OLDEST_LEVEL {
         machine.one(Command::RaiseLevel { level, admission });
     }
     let node = machine.worker(2);
@@ -23,7 +23,7 @@ fn task_errors_are_stored_as_released_and_translated_on_reading() {
         tasks: vec![timed_out],
     });
 
-    let listed = machine.state.tasks(None, None, 9).unwrap();
+    let listed = machine.state.all_tasks();
     for (task, stored, message) in [
         (
             timed_out,
@@ -41,8 +41,8 @@ fn task_errors_are_stored_as_released_and_translated_on_reading() {
             "the worker shut down before the task finished",
         ),
     ] {
-        let row = TaskCache::default().read(&machine.state.tables, &task);
-        assert_eq!(row.unwrap().unwrap().record.error.unwrap(), stored);
+        let run = machine.state.run_of(&task).unwrap().unwrap();
+        assert_eq!(run.detail.error.unwrap(), stored);
 
         let record = machine.state.task(&task).unwrap().unwrap();
         assert_eq!(record.error.as_deref(), Some(message));
@@ -50,7 +50,7 @@ fn task_errors_are_stored_as_released_and_translated_on_reading() {
 
         if task != timed_out {
             assert_eq!(
-                machine.state.task_failures(&task).unwrap()[0].error,
+                machine.state.run_of(&task).unwrap().unwrap().failures()[0].error,
                 message
             );
         }

@@ -6,6 +6,7 @@
 
 mod catalog;
 mod strings;
+pub(super) mod tasks;
 
 use ipfs_kit_base::Kind;
 
@@ -13,6 +14,7 @@ use super::{
     Command, Reply, StateError,
     apply::EntryContext,
     catalog::{Change, Entry, PIN_AUTHORS_LEVEL},
+    tasks::TASKS_LEVEL,
 };
 
 /// From this level on a task's row lists its failed attempts.
@@ -44,6 +46,7 @@ impl Command {
     /// The lowest feature level at which the command may be logged.
     pub fn level(&self) -> u32 {
         match self {
+            Command::Tasks(_) => TASKS_LEVEL,
             Command::Batch(_) => BATCH_LEVEL,
             Command::Registry(append) if append.pool.is_some() => VERSION_COPIES_LEVEL,
             Command::Registry(_) => HOLDS_LEVEL,
@@ -53,6 +56,26 @@ impl Command {
             Command::Catalog(change) => change.level(),
             _ => 0,
         }
+    }
+
+    /// Whether this is one of the three commands that every task needs up to level 7.
+    pub(super) fn is_step_of_task(&self) -> bool {
+        matches!(
+            self,
+            Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. }
+        )
+    }
+
+    /// Whether [`Command::Tasks`] has taken its place.
+    fn is_replaced(&self) -> bool {
+        self.is_step_of_task()
+            || matches!(
+                self,
+                Command::Expire { .. }
+                    | Command::ForgetTasks { .. }
+                    | Command::Return { .. }
+                    | Command::Prune { .. }
+            )
     }
 }
 
@@ -81,7 +104,10 @@ impl EntryContext<'_, '_> {
     pub(super) fn convert_for(&mut self, level: u32) -> Result<(), StateError> {
         match level {
             ROWS_LEVEL => self.convert_strings(),
-            CONVERTED_HOLDS_LEVEL => self.convert_holds(),
+            CONVERTED_HOLDS_LEVEL => {
+                self.begin_converting_tasks();
+                self.convert_holds()
+            }
             _ => Ok(()),
         }
     }
@@ -91,6 +117,9 @@ impl EntryContext<'_, '_> {
         let message = match command {
             _ if command.level() > self.level => {
                 format!("the command needs feature level {}", command.level())
+            }
+            _ if command.is_replaced() && self.level >= TASKS_LEVEL => {
+                format!("the command ended with feature level {}", TASKS_LEVEL - 1)
             }
             Command::SetSetting { key, .. }
                 if self.level >= ROWS_LEVEL && strings::holds_rows(key) =>

@@ -316,8 +316,7 @@ fn cluster_settings() -> Vec<Route> {
 fn tasks() -> Vec<Route> {
     // A token that submits tasks can follow them.
     let of_task = |route: Route| route.or(Tasks).text("id", "The task's ID").required();
-    let transient = "Lets a cluster with a million task records delete those of completed tasks \
-        early, in place of refusing new ones";
+    let transient = "Has no effect";
 
     vec![
         Route::post("/api/v2/tasks", Tasks, "Submit a task", task_scopes::submit)
@@ -361,7 +360,7 @@ fn tasks() -> Vec<Route> {
             "Each gets a line when it is accepted, has ended or fails. With `wait`, one that \
              ends within a second gets only its last line.",
         )
-        .note("The tasks are transient, and continue when the client leaves.")
+        .note("The tasks continue when the client leaves.")
         .lines::<task_stream::StreamLine>(),
         Route::post(
             "/api/v2/tasks/run",

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use ipfs_kit_base::{HasKind, Kind, cbor, cid};
 use ipfs_kit_cluster::{ClusterError, TaskId, Via};
-use ipfs_kit_member::batches::{Accepted, BatchOptions, NewTask};
+use ipfs_kit_member::batches::{Accepted, NewTask, OrderOptions};
 use ipfs_kit_node::Node;
 
 use super::{
     Json,
-    tasks::{RECEIPT_TIMEOUT, TaskReply, accepted_reply, is_transient},
+    tasks::{PeerNames, RECEIPT_TIMEOUT, TaskReply, accepted_reply},
 };
-use crate::http::{Caller, HttpError, access::Work, params::Params};
+use crate::http::{Caller, HttpError, access::Work};
 
 /// The maximum number of tasks in one request.
 pub const MAX_TASKS: usize = 1_000;
@@ -91,7 +91,6 @@ impl BatchEntry {
 pub(super) async fn submit(
     State(node): State<Node>,
     caller: Caller,
-    params: Params,
     Json(mut order): Json<BatchOrder>,
 ) -> Result<axum::Json<BatchReply>, HttpError> {
     let count = order.tasks.len();
@@ -112,7 +111,7 @@ pub(super) async fn submit(
         new.push(validate(&node, &caller, task).map_err(with_position)?);
     }
 
-    let options = BatchOptions {
+    let options = OrderOptions {
         via: if order.direct {
             Via::Direct
         } else {
@@ -123,15 +122,22 @@ pub(super) async fn submit(
             .map_or(RECEIPT_TIMEOUT, Duration::from_millis),
         wait: order.wait_ms.map(Duration::from_millis),
         needs_receipts: order.receipts,
-        is_transient: is_transient(&params)?,
+        waits_for_room: true,
     };
-    let results = node.online()?.cluster.submit_batch(new, options).await?;
+    let results = node
+        .online()?
+        .cluster
+        .order(new, options)
+        .await?
+        .finish()
+        .await;
 
     let mut reply = BatchReply::default();
+    let mut names = PeerNames::default();
     for (task, (id, result)) in order.tasks.into_iter().zip(results) {
         reply.accepted += usize::from(result.is_ok());
         let mut entry = match result {
-            Ok(accepted) => accepted_entry(accepted, order.receipts),
+            Ok(accepted) => accepted_entry(accepted, order.receipts, &mut names),
             Err(error) => failed_entry(id, &error),
         };
         entry.task.kind = Some(task.kind);
@@ -163,15 +169,16 @@ pub(super) fn validate(
     })
 }
 
-fn accepted_entry(accepted: Accepted, with_receipt: bool) -> BatchEntry {
+fn accepted_entry(accepted: Accepted, with_receipt: bool, names: &mut PeerNames) -> BatchEntry {
     let receipt = match &accepted {
         Accepted::Receipts { accepted, outcome } if with_receipt => {
-            Some(data_encoding::BASE64.encode(&cbor::to_vec(outcome.as_ref().unwrap_or(accepted))))
+            let latest = outcome.as_ref().unwrap_or(accepted).to_receipt();
+            Some(data_encoding::BASE64.encode(&cbor::to_vec(&latest)))
         }
         _ => None,
     };
     BatchEntry {
-        task: accepted_reply(accepted),
+        task: accepted_reply(accepted, names),
         error_kind: None,
         receipt,
     }

@@ -19,13 +19,12 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 pub(super) async fn submit(
     State(node): State<Node>,
     caller: Caller,
-    params: Params,
     Json(mut order): Json<TaskOrder>,
 ) -> Reply<TaskReply> {
     caller.check_start(&work_of_order(&order))?;
     resolve_inputs(&node, &caller, order.input.iter_mut().collect()).await?;
     owners::mark(&node, &caller, &mut order.params);
-    tasks::submit_as(node, order, tasks::is_transient(&params)?).await
+    tasks::submit(node, order).await
 }
 
 pub(super) async fn run(

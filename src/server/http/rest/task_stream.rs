@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::{body::Body, extract::State, response::Response};
 use futures::{
     FutureExt, StreamExt,
-    stream::{self, BoxStream, SelectAll},
+    future::BoxFuture,
+    stream::{self, FuturesUnordered},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,14 +17,14 @@ use ipfs_kit_base::Kind;
 use ipfs_kit_cluster::{ClusterError, TaskId, Via};
 use ipfs_kit_member::{
     Cluster,
-    batches::{Accepted, BatchOptions, Submission},
+    batches::{Accepted, Order, OrderOptions},
 };
 use ipfs_kit_node::Node;
 
 use super::{
     Json,
     task_batches::{self, BatchTask, MAX_TASKS},
-    tasks::{self, RECEIPT_TIMEOUT, TaskReply, TaskReport},
+    tasks::{self, PeerNames, RECEIPT_TIMEOUT, TaskReply, TaskReport},
 };
 use crate::http::{
     Caller, HttpError,
@@ -77,8 +78,6 @@ pub struct StreamError {
     pub message: String,
 }
 
-type Lines = BoxStream<'static, StreamLine>;
-
 impl StreamLine {
     fn accepted(index: usize, task: TaskReply) -> Self {
         StreamLine {
@@ -104,10 +103,6 @@ impl StreamLine {
             ..StreamLine::default()
         }
     }
-
-    fn alone(self) -> Lines {
-        stream::iter([self]).boxed()
-    }
 }
 
 pub(super) async fn open(
@@ -124,7 +119,7 @@ pub(super) async fn open(
     }
 
     // The tasks may be those of unrelated callers of an SDK, so an invalid one fails alone.
-    let mut lines = SelectAll::new();
+    let mut invalid = Vec::new();
     let mut valid = Vec::new();
     let mut new = Vec::new();
     for (index, task) in order.tasks.iter_mut().enumerate() {
@@ -132,16 +127,19 @@ pub(super) async fn open(
         let resolved = super::task_scopes::resolve_inputs(&node, &caller, input).await;
         match resolved.and_then(|()| task_batches::validate(&node, &caller, task)) {
             Ok(task) => {
-                let input = task.input.map(|cid| cid.to_string());
-                valid.push((index, task.kind.clone(), input));
+                valid.push(Submitted {
+                    index,
+                    kind: task.kind.clone(),
+                    input: task.input.map(|cid| cid.to_string()),
+                });
                 new.push(task);
             }
-            Err(error) => lines.push(StreamLine::failed(index, error).alone()),
+            Err(error) => invalid.push(StreamLine::failed(index, error)),
         }
     }
 
     let cluster = &node.online()?.cluster;
-    let options = BatchOptions {
+    let options = OrderOptions {
         via: if order.direct {
             Via::Direct
         } else {
@@ -152,33 +150,39 @@ pub(super) async fn open(
             .map_or(RECEIPT_TIMEOUT, Duration::from_millis),
         wait: order.wait.then_some(FIRST_WAIT),
         needs_receipts: false,
-        is_transient: true,
+        waits_for_room: true,
     };
-    let mut turns = wait_for_turns(&node, new.len(), options.timeout).await?;
-    let submissions = cluster.submit_each(new, options).await?;
-
-    for ((index, kind, input), submission) in valid.into_iter().zip(submissions) {
-        let task = Submitted {
-            cluster: cluster.clone(),
-            index,
-            kind,
-            input,
-            reports_end: order.wait,
-        };
-        let turn = turns.split(1);
-        let first = task.lines(submission).inspect(move |_| drop(turn));
-        lines.push(first.flatten_stream().boxed());
-    }
-
+    let reporter = Reporter {
+        turns: wait_for_turns(&node, new.len(), options.timeout).await?,
+        order: cluster.order(new, options).await?,
+        cluster: cluster.clone(),
+        tasks: valid,
+        reports_ends: order.wait,
+        names: PeerNames::default(),
+        later: FuturesUnordered::new(),
+    };
     for (index, id) in (order.tasks.len()..).zip(order.follow) {
         let line = follow(node.clone(), caller.clone(), id).map(move |ended| match ended {
             Ok(task) => StreamLine::ended(index, task),
             Err(error) => StreamLine::failed(index, error),
         });
-        lines.push(line.into_stream().boxed());
+        reporter.later.push(line.boxed());
     }
 
-    let bytes = reply::json_lines(read_ahead(&node, lines).map(Ok)).boxed();
+    // The lines are made whether or not the client reads them. A line is small, but the work for it
+    // takes kilobytes, and turns that other requests wait for. Each task has at most two.
+    let (sender, mut receiver) = mpsc::channel(2 * MAX_TASKS);
+    node.tasks().spawn("stream of tasks", async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            () = reporter.report(&sender) => {}
+        }
+    });
+
+    let made = stream::poll_fn(move |context| receiver.poll_recv(context));
+    let lines = stream::iter([invalid]).chain(made).flat_map(stream::iter);
+    let bytes = reply::json_lines(lines.map(Ok)).boxed();
     let bytes = reply::with_keep_alive(bytes).boxed();
     reply::stream(StreamType::Lines, params.trailers, bytes).await
 }
@@ -199,80 +203,85 @@ async fn wait_for_turns(
     }
 }
 
-/// Makes the lines whether or not the client reads them. A line is small, but the work for it takes
-/// kilobytes, and turns that other requests wait for.
-fn read_ahead(node: &Node, mut lines: SelectAll<Lines>) -> Lines {
-    // Each task has at most two lines.
-    let (sender, mut receiver) = mpsc::channel(2 * MAX_TASKS);
-    node.tasks().spawn("stream of tasks", async move {
-        loop {
-            let line = tokio::select! {
-                biased;
-                () = sender.closed() => return,
-                line = lines.next() => line,
-            };
-            let Some(line) = line else { return };
-            let _ = sender.try_send(line);
-        }
-    });
-    stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
-}
-
-/// A task of `tasks` that is on its way to the masters.
+/// A valid task of `tasks`.
 struct Submitted {
-    cluster: Cluster,
     index: usize,
     /// Receipts have neither the kind nor the input.
     kind: String,
     input: Option<String>,
-    reports_end: bool,
 }
 
-impl Submitted {
-    /// Waits for the task's first line, and returns it with those that follow.
-    async fn lines(self, Submission { id, accepted }: Submission) -> Lines {
-        let accepted = match accepted.await {
+/// Makes the lines of a request.
+struct Reporter {
+    cluster: Cluster,
+    order: Order,
+    /// The tasks of `order`.
+    tasks: Vec<Submitted>,
+    /// One for each of them that has had no line yet.
+    turns: OwnedSemaphorePermit,
+    reports_ends: bool,
+    names: PeerNames,
+    /// The ends of the tasks that take long, or are only followed.
+    later: FuturesUnordered<BoxFuture<'static, StreamLine>>,
+}
+
+impl Reporter {
+    async fn report(mut self, lines: &mpsc::Sender<Vec<StreamLine>>) {
+        loop {
+            let next = tokio::select! {
+                Some(settled) = self.order.next() => {
+                    drop(self.turns.split(settled.len()));
+                    let line = |(number, result)| self.first_line(number, result);
+                    settled.into_iter().map(line).collect()
+                }
+                Some(line) = self.later.next() => vec![line],
+                else => return,
+            };
+            let _ = lines.try_send(next);
+        }
+    }
+
+    fn first_line(&mut self, number: usize, result: Result<Accepted, ClusterError>) -> StreamLine {
+        let Submitted { index, kind, input } = &mut self.tasks[number];
+        let index = *index;
+        let accepted = match result {
             Ok(accepted) => accepted,
-            Err(error) => return StreamLine::failed(self.index, error.into()).alone(),
+            Err(error) => return StreamLine::failed(index, error.into()),
         };
 
-        let has_ended = match &accepted {
-            Accepted::Receipts { outcome, .. } => outcome.is_some(),
-            Accepted::Record(record) => record.state.is_final(),
-        };
         let task = TaskReply {
-            kind: Some(self.kind.clone()),
-            input: self.input.clone(),
-            ..tasks::accepted_reply(accepted)
+            kind: Some(std::mem::take(kind)),
+            input: input.take(),
+            ..tasks::accepted_reply(accepted, &mut self.names)
         };
-        if has_ended {
-            return StreamLine::ended(self.index, task.into()).alone();
+        if task.outcome_index.is_some() {
+            return StreamLine::ended(index, task.into());
         }
 
-        let first = StreamLine::accepted(self.index, task.clone()).alone();
-        if !self.reports_end {
-            return first;
+        if self.reports_ends {
+            let end = end_of(self.cluster.clone(), self.order.ids()[number], task.clone());
+            self.later.push(Box::pin(end.map(move |ended| match ended {
+                Ok(task) => StreamLine::ended(index, task.into()),
+                Err(error) => StreamLine::failed(index, error.into()),
+            })));
         }
-
-        let last = async move {
-            match self.end_of(id, task).await {
-                Ok(task) => StreamLine::ended(self.index, task.into()),
-                Err(error) => StreamLine::failed(self.index, error.into()),
-            }
-        };
-        first.chain(last.into_stream()).boxed()
+        StreamLine::accepted(index, task)
     }
+}
 
-    async fn end_of(&self, id: TaskId, accepted: TaskReply) -> Result<TaskReply, ClusterError> {
-        let outcome = self.cluster.follow_outcome(id).await?;
-        Ok(TaskReply {
-            kind: accepted.kind,
-            input: accepted.input,
-            accepted_index: accepted.accepted_index,
-            accepted_by: accepted.accepted_by,
-            ..tasks::receipt_reply(&outcome)
-        })
-    }
+async fn end_of(
+    cluster: Cluster,
+    id: TaskId,
+    accepted: TaskReply,
+) -> Result<TaskReply, ClusterError> {
+    let outcome = cluster.follow_outcome(id).await?;
+    Ok(TaskReply {
+        kind: accepted.kind,
+        input: accepted.input,
+        accepted_index: accepted.accepted_index,
+        accepted_by: accepted.accepted_by,
+        ..tasks::receipt_reply(&outcome)
+    })
 }
 
 /// Waits for the end of an earlier task, and returns its record.

@@ -1,18 +1,21 @@
 //! `/api/v2/tasks`: submits, lists, follows and cancels tasks, and reads their results.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::TryStreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use ipfs_kit_base::{HasKind, Kind, Role, cid};
+use ipfs_kit_base::{HasKind, Kind, PeerId, Role, cid};
 use ipfs_kit_cluster::{
     FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput,
     TaskRecord, TaskState, Via, model::handlers,
 };
-use ipfs_kit_member::batches::{Accepted, BatchOptions, NewTask};
+use ipfs_kit_member::batches::{Accepted, NewTask, OrderOptions};
 use ipfs_kit_node::Node;
 
 use super::{Json, invalid_cursor, task_scopes::owners};
@@ -256,8 +259,8 @@ pub struct FitReply {
 type Reply = Result<axum::Json<TaskReply>, HttpError>;
 
 /// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has
-/// ended. With `is_transient`, a full cluster may delete the task's record early.
-pub(super) async fn submit_as(node: Node, request: TaskOrder, is_transient: bool) -> Reply {
+/// ended.
+pub(super) async fn submit(node: Node, request: TaskOrder) -> Reply {
     if request.kind.is_empty() {
         return Err(HttpError::invalid("missing field `kind`: the kind of task"));
     }
@@ -291,16 +294,12 @@ pub(super) async fn submit_as(node: Node, request: TaskOrder, is_transient: bool
         params: request.params,
         priority: request.priority,
     };
-    let options = BatchOptions {
-        via,
-        timeout: limit,
-        wait: None,
-        needs_receipts: true,
-        is_transient,
-    };
-    let (_, accepted) = cluster.submit_batch(vec![new], options).await?.remove(0);
+    let order = cluster
+        .order(vec![new], OrderOptions::new(via, limit))
+        .await?;
+    let (_, accepted) = order.finish().await.remove(0);
 
-    let mut task = accepted_reply(accepted?);
+    let mut task = accepted_reply(accepted?, &mut PeerNames::default());
     task.kind = Some(request.kind);
     task.input = input.map(|c| c.to_string());
     Ok(axum::Json(task))
@@ -658,44 +657,45 @@ pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
     )
 }
 
-/// The parameter `transient`.
-pub(super) fn is_transient(params: &Params) -> Result<bool, HttpError> {
-    Ok(params.flag("transient")?.unwrap_or(false))
-}
-
 pub(super) fn parse_id(text: &str) -> Result<TaskId, HttpError> {
     text.parse::<TaskId>()
         .map_err(|error| HttpError::invalid(error.to_string()))
 }
 
-pub(super) fn accepted_reply(accepted: Accepted) -> TaskReply {
-    match accepted {
-        Accepted::Record(record) => record_reply(*record),
-        Accepted::Receipts {
-            accepted,
-            outcome: None,
-        } => receipt_reply(&accepted),
-        Accepted::Receipts {
-            accepted,
-            outcome: Some(outcome),
-        } => {
-            let TaskReply {
-                accepted_index,
-                accepted_by,
-                ..
-            } = receipt_reply(&accepted);
-            TaskReply {
-                accepted_index,
-                accepted_by,
-                ..receipt_reply(&outcome)
-            }
-        }
+/// The texts of peer ids, which take long to make. The tasks of a reply name the same few.
+#[derive(Default)]
+pub(super) struct PeerNames(HashMap<PeerId, String>);
+
+impl PeerNames {
+    fn of(&mut self, peer: PeerId) -> String {
+        let name = self.0.entry(peer).or_insert_with(|| peer.to_string());
+        name.clone()
     }
 }
 
+pub(super) fn accepted_reply(accepted: Accepted, names: &mut PeerNames) -> TaskReply {
+    let (accepted, outcome) = match accepted {
+        Accepted::Record(record) => return named_record_reply(*record, names),
+        Accepted::Receipts { accepted, outcome } => (accepted, outcome),
+    };
+
+    let latest = outcome.as_ref().unwrap_or(&accepted);
+    let mut reply = body_reply(latest.body(), latest.signer(), names);
+    if let ReceiptBody::Accepted { log_index, .. } = accepted.body() {
+        reply.accepted_index = Some(*log_index);
+        reply.accepted_by = Some(names.of(accepted.signer()));
+    }
+    reply
+}
+
 pub(super) fn receipt_reply(receipt: &Receipt) -> TaskReply {
-    let signer = Some(receipt.certificate.peer.to_string());
-    match &receipt.body {
+    let signer = receipt.certificate.peer;
+    body_reply(&receipt.body, signer, &mut PeerNames::default())
+}
+
+fn body_reply(body: &ReceiptBody, signer: PeerId, names: &mut PeerNames) -> TaskReply {
+    let signer = Some(names.of(signer));
+    match body {
         ReceiptBody::Accepted { task, log_index } => TaskReply {
             id: task.to_string(),
             state: TaskState::Pending.to_string(),
@@ -713,7 +713,7 @@ pub(super) fn receipt_reply(receipt: &Receipt) -> TaskReply {
         } => TaskReply {
             id: task.to_string(),
             state: state.to_string(),
-            worker: worker.map(|p| p.to_string()),
+            worker: worker.map(|peer| names.of(peer)),
             result: result.map(|c| c.to_string()),
             error: error.clone(),
             outcome_index: Some(*log_index),
@@ -724,12 +724,16 @@ pub(super) fn receipt_reply(receipt: &Receipt) -> TaskReply {
 }
 
 fn record_reply(record: TaskRecord) -> TaskReply {
+    named_record_reply(record, &mut PeerNames::default())
+}
+
+fn named_record_reply(record: TaskRecord, names: &mut PeerNames) -> TaskReply {
     TaskReply {
         id: record.id.to_string(),
         state: record.state.to_string(),
         kind: Some(record.spec.kind),
         input: record.spec.input.map(|c| c.to_string()),
-        worker: record.worker.map(|p| p.to_string()),
+        worker: record.worker.map(|peer| names.of(peer)),
         result: record.result.map(|c| c.to_string()),
         error: record.error,
         attempts: Some(record.attempts),

@@ -5,38 +5,35 @@
 //! that: the latest creation time of any deleted task. An unknown transient task that is not newer
 //! is refused.
 //!
-//! A fast flow completes more than [`MAX_TASKS`](super::MAX_TASKS) within [`TRANSIENT_KEPT_MS`]. So
+//! A fast flow completes more than [`MAX_TASKS`](super::MAX_TASKS) within [`MIN_KEPT_MS`]. So
 //! the records of batches that wait in the index are counted, and are allowed beside that limit.
 
 use ipfs_kit_base::PeerId;
 
 use super::{
-    StateReader,
-    apply::EntryContext,
     batch_rows::{Batch, BatchId},
+    rules::STATE_KEY_ID_OFFSET,
+};
+use crate::model::{TaskId, TaskRecord, TaskState};
+use crate::state::{
+    apply::EntryContext,
     command::Reply,
     error::StateError,
     reader::{get, id_of},
     records::{self, META, TASK_STATES},
-    tasks::STATE_KEY_ID_OFFSET,
+    tasks::{MIN_KEPT_MS, WATERMARK},
     view::{Row, StateRead},
 };
-use crate::model::{TaskId, TaskRecord, TaskSpec, TaskState};
 
-/// A record is kept at least this long after the task's creation and end, in milliseconds: twice
-/// the default time for which an author repeats its submission.
-pub(super) const TRANSIENT_KEPT_MS: u64 = 120_000;
 /// The most tasks that one command prunes. Later entries wait while it is applied.
 const BATCH: usize = 500;
 /// The first byte of the pruning index in [`TASK_STATES`]. No task state uses it.
 const PREFIX: u8 = 0x80;
-/// The key of the watermark in [`META`].
-const WATERMARK: &[u8] = b"pruned";
 /// The key of the number of passing records in [`META`]: those of batches in the index that have no
 /// results, and so nothing that could keep them.
 const PASSING: &[u8] = b"passing";
 /// Further passing records count like all others.
-pub(super) const MAX_PASSING: u64 = 4_000_000;
+pub(in crate::state) const MAX_PASSING: u64 = 4_000_000;
 
 fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
     [&[PREFIX][..], &due_ms.to_be_bytes(), id].concat()
@@ -47,12 +44,12 @@ fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
 pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
     let created_ms = record
         .spec
-        .transient_since()
+        .created_ms()
         .filter(|_| record.state == TaskState::Completed)?;
     Some(key(
         created_ms
             .max(record.changed_ms)
-            .saturating_add(TRANSIENT_KEPT_MS),
+            .saturating_add(MIN_KEPT_MS),
         &record.id.0,
     ))
 }
@@ -60,7 +57,7 @@ pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
 /// As [`prune_key`], for a batch that has ended.
 fn batch_prune_key(batch: &Batch) -> Option<Vec<u8>> {
     let last_ms = batch.specs.transient_since?.max(batch.steps.completed_ms());
-    let due_ms = last_ms.saturating_add(TRANSIENT_KEPT_MS);
+    let due_ms = last_ms.saturating_add(MIN_KEPT_MS);
     Some(key(due_ms, &batch.id.to_bytes()))
 }
 
@@ -86,14 +83,15 @@ pub(super) fn limited(tables: &dyn StateRead, records: u64) -> Result<u64, State
     Ok(records.saturating_sub(passing(tables)?.min(MAX_PASSING)))
 }
 
-impl<R: StateRead> StateReader<R> {
+#[cfg(test)]
+impl<R: StateRead> crate::state::StateReader<R> {
     /// The number of task records that count towards [`MAX_TASKS`](super::MAX_TASKS).
-    pub fn limited_tasks(&self) -> Result<u64, StateError> {
+    pub(in crate::state) fn limited_tasks(&self) -> Result<u64, StateError> {
         limited(&self.tables, self.meta()?.tasks)
     }
 
     /// Whether a record is old enough to be pruned at `now_ms`.
-    pub fn can_prune(&self, now_ms: u64) -> Result<bool, StateError> {
+    pub(in crate::state) fn can_prune(&self, now_ms: u64) -> Result<bool, StateError> {
         Ok(!due(&self.tables, now_ms, 1)?.is_empty())
     }
 }
@@ -126,22 +124,11 @@ impl EntryContext<'_, '_> {
         }
     }
 
-    fn watermark(&self) -> Result<Option<u64>, StateError> {
-        get(self.view, META, WATERMARK)
-    }
-
-    /// Whether a task without a record may have had one.
-    pub(super) fn may_be_pruned(&self, spec: &TaskSpec) -> Result<bool, StateError> {
-        match spec.transient_since() {
-            // The watermark is older than `TRANSIENT_KEPT_MS`, so newer tasks need no read.
-            Some(ms) if ms.saturating_add(TRANSIENT_KEPT_MS) < self.meta.time_ms => {
-                Ok(Some(ms) <= self.watermark()?)
-            }
-            _ => Ok(false),
-        }
-    }
-
-    pub(super) fn prune(&mut self, authors: &[PeerId], results: bool) -> Result<Reply, StateError> {
+    pub(in crate::state) fn prune(
+        &mut self,
+        authors: &[PeerId],
+        results: bool,
+    ) -> Result<Reply, StateError> {
         let mut watermark = self.watermark()?;
         let mut visited = 0;
         for (key, _) in due(self.view, self.meta.time_ms, BATCH)? {
@@ -172,7 +159,7 @@ impl EntryContext<'_, '_> {
                     if authors.contains(&record.spec.author)
                         && (results || record.result.is_none()) =>
                 {
-                    watermark = watermark.max(record.spec.transient_since());
+                    watermark = watermark.max(record.spec.created_ms());
                     self.delete_task(&record)?;
                 }
                 _ => self.view.delete(TASK_STATES, key),

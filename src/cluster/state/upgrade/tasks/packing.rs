@@ -1,4 +1,5 @@
-//! Sans-IO: replaces the single commands of a proposal by [commands for batches](BatchCommand).
+//! For tests: packs single commands into [commands for batches](BatchCommand), as the leaders of
+//! 0.3.0 do.
 //!
 //! That changes the order of steps of different tasks, which do not depend on each other. The steps
 //! of one task keep theirs.
@@ -8,12 +9,14 @@ use std::collections::{BTreeMap, HashSet, btree_map::Entry};
 use ipfs_kit_base::{NodeId, PeerId};
 
 use super::{
-    Command, Reply, Request, StateError, StateRead, StateReader,
     batch_commands::BatchCommand,
     batch_rows::{Batch, BatchId, MAX_BATCH_TASKS, Outputs, Place, Positions, SpecFields, bit},
-    upgrade::BATCH_LEVEL,
+    reader::read_batch,
 };
 use crate::model::{ClusterId, Fence, Outcome, TaskId, TaskState};
+use crate::state::{
+    Command, Reply, Request, StateError, StateRead, StateReader, upgrade::BATCH_LEVEL,
+};
 
 /// Fewer steps stay as they are: a single task has two in its first entry.
 const MIN_STEPS: usize = 3;
@@ -21,11 +24,11 @@ const MIN_STEPS: usize = 3;
 /// For each reply to packed requests, the index of the original request that it answers. Empty if
 /// nothing was packed.
 #[derive(Debug, Default)]
-pub struct ReplyOrder(Vec<usize>);
+pub(in crate::state) struct ReplyOrder(Vec<usize>);
 
 impl ReplyOrder {
     /// Puts replies into the order of the original requests.
-    pub fn restore(self, replies: Vec<Reply>) -> Vec<Reply> {
+    pub(in crate::state) fn restore(self, replies: Vec<Reply>) -> Vec<Reply> {
         if self.0.is_empty() {
             return replies;
         }
@@ -62,7 +65,10 @@ struct Packer<'a, R> {
 
 impl<R: StateRead> StateReader<R> {
     /// Packs requests if all are steps of tasks. They get as many replies as before.
-    pub fn pack(&self, requests: Vec<Request>) -> Result<(Vec<Request>, ReplyOrder), StateError> {
+    pub(in crate::state) fn pack(
+        &self,
+        requests: Vec<Request>,
+    ) -> Result<(Vec<Request>, ReplyOrder), StateError> {
         let is_step =
             |request: &Request| request.client == [0; 16] && request.command.is_step_of_task();
         if requests.len() < MIN_STEPS
@@ -181,14 +187,14 @@ impl<R: StateRead> Packer<'_, R> {
         task: &TaskId,
         wanted: impl Fn(&Batch) -> Positions,
     ) -> Result<Option<Place>, StateError> {
-        let StateReader { tables, tasks, .. } = self.state;
+        let tables = &self.state.tables;
         let Some(place) = Place::read(tables, task)? else {
             return Ok(None);
         };
 
         let batch = match self.batches.entry(place.batch) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(tasks.batch(tables, place.batch)?),
+            Entry::Vacant(new) => new.insert(read_batch(tables, place.batch)?),
         };
         let positions = batch.as_ref().map_or(0, wanted);
         Ok((positions & bit(place.position) != 0).then_some(place))

@@ -1,6 +1,6 @@
 //! Sans-IO: the rows of a batch: up to 64 tasks of one author that one log entry has accepted.
 //!
-//! From [`BATCH_LEVEL`](super::upgrade::BATCH_LEVEL) on, such tasks share a row for their
+//! From [`BATCH_LEVEL`](crate::state::upgrade::BATCH_LEVEL) on, such tasks share a row for their
 //! specs, a row for their progress, and their index keys. Under its id a task has only its
 //! [`Place`]. The progress covers a first attempt that succeeds; a task to which anything else
 //! happens *leaves* its batch, and gets [rows of its own](super::task_rows).
@@ -13,12 +13,15 @@ use serde_bytes::{ByteArray, ByteBuf};
 use ipfs_kit_base::{Cid, NodeId, PeerId, cbor};
 
 use super::{
-    error::StateError,
-    records::{self, TASK_STATES, TASKS, TaskRow},
-    tasks::{digest, state_prefix},
-    view::StateRead,
+    TaskRow,
+    rules::{digest, state_prefix},
 };
 use crate::model::{ClusterId, Fence, Outcome, TaskId, TaskRecord, TaskSpec, TaskState};
+use crate::state::{
+    error::StateError,
+    records::{self, TASK_STATES, TASKS},
+    view::StateRead,
+};
 
 /// The tasks of a batch, each of which has a bit in [`Positions`].
 pub(super) const MAX_BATCH_TASKS: usize = Positions::BITS as usize;
@@ -27,7 +30,7 @@ pub(super) const MAX_BATCH_TASKS: usize = Positions::BITS as usize;
 const PLACE_VERSION: u8 = 3;
 /// The first bytes of keys in [`TASK_STATES`], which no task state uses: of the rows of batches, and
 /// of their index by state.
-const ROWS_PREFIX: u8 = 0x81;
+pub(super) const ROWS_PREFIX: u8 = 0x81;
 const STATES_PREFIX: u8 = 0x82;
 
 /// The states that a task can have in its batch.
@@ -100,7 +103,7 @@ pub(super) fn batch_state_prefix(state: TaskState) -> [u8; 2] {
 
 /// Where a task is in its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(in crate::state) struct Place {
     pub batch: BatchId,
     pub position: u8,
 }
@@ -199,7 +202,7 @@ impl Specs {
             accepted_ms,
             first_deadline_ms: first.not_after_ms,
             not_after_ms: first.not_after_ms,
-            transient_since: first.transient_since(),
+            transient_since: first.created_ms(),
             tasks: Vec::new(),
         }
     }
@@ -222,7 +225,7 @@ impl Specs {
 
         self.first_deadline_ms = self.first_deadline_ms.min(spec.not_after_ms);
         self.not_after_ms = self.not_after_ms.max(spec.not_after_ms);
-        self.transient_since = self.transient_since.max(spec.transient_since());
+        self.transient_since = self.transient_since.max(spec.created_ms());
         self.tasks.push((id, fields.into()));
         (self.tasks.len() - 1) as u8
     }

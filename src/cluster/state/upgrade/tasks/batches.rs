@@ -8,17 +8,22 @@ use std::{
 };
 
 use super::{
-    StateReader, TASK_KEPT_MS,
-    apply::EntryContext,
+    TaskRow,
     batch_rows::{
         BATCH_STATES, Batch, BatchId, MAX_BATCH_TASKS, Place, Specs, Steps, batch_state_prefix,
     },
-    error::StateError,
-    reader::next_key,
-    records::{self, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
-    view::StateRead,
+    convert::into_runs,
+    reader::{read_batch, read_row},
 };
 use crate::model::{TaskId, TaskRecord, TaskSpec, TaskState};
+use crate::state::{
+    StateReader, TASK_KEPT_MS,
+    apply::EntryContext,
+    error::StateError,
+    reader::next_key,
+    records::{self, TASK_ENDS, TASK_STATES, TASKS},
+    view::StateRead,
+};
 
 /// A batch takes no further task beyond this size of its specs, as reading one task reads them all.
 const MAX_SPECS_BYTES: usize = 16 * 1024;
@@ -29,7 +34,7 @@ const PAGE_BATCHES: usize = 32;
 
 /// The batches that an entry has changed.
 #[derive(Default)]
-pub(super) struct ChangedBatches {
+pub(in crate::state) struct ChangedBatches {
     /// Each with its stored version, unless it is new.
     changed: BTreeMap<BatchId, (Batch, Option<Batch>)>,
     /// Whether the entry has so many new tasks that they go into batches.
@@ -42,7 +47,7 @@ fn fits(batch: &Batch, spec: &TaskSpec) -> bool {
     let specs = &batch.specs;
     specs.ids().len() < MAX_BATCH_TASKS
         && (specs.author, specs.cluster) == (spec.author, spec.cluster)
-        && specs.transient_since.is_some() == spec.transient_since().is_some()
+        && specs.transient_since.is_some() == spec.created_ms().is_some()
         && specs.not_after_ms.abs_diff(spec.not_after_ms) <= MAX_DEADLINE_SPREAD_MS
         && specs.bytes() < MAX_SPECS_BYTES
 }
@@ -55,8 +60,7 @@ fn end_key(batch: &Batch) -> Vec<u8> {
 
 impl EntryContext<'_, '_> {
     pub(super) fn task_row(&self, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
-        let changed = |batch: &BatchId| self.batches.changed.get(batch).map(|(batch, _)| batch);
-        self.view.tasks.read_with(self.view, id, changed)
+        read_row(self.view, id, |batch| self.batch(batch))
     }
 
     /// Adds a new task to a batch of this entry.
@@ -94,7 +98,7 @@ impl EntryContext<'_, '_> {
     pub(super) fn batch(&self, id: BatchId) -> Result<Option<Batch>, StateError> {
         match self.batches.changed.get(&id) {
             Some((batch, _)) => Ok(Some(batch.clone())),
-            None => self.view.tasks.batch(self.view, id),
+            None => read_batch(self.view, id),
         }
     }
 
@@ -103,7 +107,7 @@ impl EntryContext<'_, '_> {
         let (batch, _) = match self.batches.changed.entry(id) {
             Entry::Occupied(changed) => changed.into_mut(),
             Entry::Vacant(unchanged) => {
-                let stored = self.view.tasks.batch(self.view, id)?;
+                let stored = read_batch(self.view, id)?;
                 let stored = stored.ok_or_else(|| StateError::Damaged {
                     table: TASKS,
                     reason: format!("a batch of entry {} is missing", id.index),
@@ -115,7 +119,7 @@ impl EntryContext<'_, '_> {
     }
 
     /// Writes the changed batches and their index keys.
-    pub(super) fn save_batches(&mut self) -> Result<(), StateError> {
+    pub(in crate::state) fn save_batches(&mut self) -> Result<(), StateError> {
         for (id, (batch, stored)) in std::mem::take(&mut self.batches.changed) {
             for state in BATCH_STATES {
                 let has_tasks = |batch: &Batch| batch.positions_in(state) != 0;
@@ -135,7 +139,7 @@ impl EntryContext<'_, '_> {
                 let specs = records::encode(&*batch.specs);
                 self.view.put(TASK_STATES, id.specs_key(), specs);
             }
-            let steps = self.view.tasks.encode_steps(batch);
+            let steps = records::encode(&*batch.steps);
             self.view.put(TASK_STATES, id.progress_key(), steps);
         }
         Ok(())
@@ -146,7 +150,6 @@ impl EntryContext<'_, '_> {
     pub(super) fn delete_batch(&mut self, batch: &Batch) -> Result<usize, StateError> {
         let mut count = 0;
         for (position, id) in batch.tasks_in(TaskState::Completed) {
-            self.view.delete(TASKS, id.0);
             if batch.steps.has_result(position) {
                 self.release_result(id)?;
             }
@@ -154,14 +157,23 @@ impl EntryContext<'_, '_> {
         }
         self.meta.tasks = self.meta.tasks.saturating_sub(count as u64);
 
-        let id = batch.id;
-        let index_key = id.state_key(TaskState::Completed);
-        for key in [id.specs_key(), id.progress_key(), index_key] {
-            self.view.delete(TASK_STATES, key);
-        }
-        self.unindex_batch(batch)?;
-        self.view.delete(TASK_ENDS, end_key(batch));
+        self.delete_rows_of_batch(batch)?;
         Ok(count)
+    }
+
+    pub(super) fn delete_rows_of_batch(&mut self, batch: &Batch) -> Result<(), StateError> {
+        let id = batch.id;
+        for state in BATCH_STATES {
+            for (_, task) in batch.tasks_in(state) {
+                self.view.delete(TASKS, task.0);
+            }
+            self.view.delete(TASK_STATES, id.state_key(state));
+        }
+
+        self.view.delete(TASK_STATES, id.specs_key());
+        self.view.delete(TASK_STATES, id.progress_key());
+        self.view.delete(TASK_ENDS, end_key(batch));
+        self.unindex_batch(batch)
     }
 }
 
@@ -198,7 +210,7 @@ impl<R: StateRead> StateReader<R> {
                 }
 
                 // It may have been deleted since the index was read.
-                let Some(batch) = self.tasks.batch(&self.tables, id)? else {
+                let Some(batch) = read_batch(&self.tables, id)? else {
                     continue;
                 };
                 for (position, task) in batch.tasks_in(state) {
@@ -211,7 +223,9 @@ impl<R: StateRead> StateReader<R> {
 
         let mut records = Vec::new();
         for (batch, position) in found.into_values().take(limit) {
-            records.extend(batch.row(position)?.map(|row| row.record));
+            for run in into_runs(Vec::from_iter(batch.row(position)?), 0, 0) {
+                records.extend(run.records());
+            }
         }
         Ok(records)
     }

@@ -1,22 +1,47 @@
 //! Sans-IO: the layout of a task in the table [`TASKS`].
 //!
-//! From [`SPEC_ROW_LEVEL`](super::upgrade::SPEC_ROW_LEVEL) on, a new task has two rows: its progress
+//! From [`SPEC_ROW_LEVEL`](crate::state::upgrade::SPEC_ROW_LEVEL) on, a new task has two rows: its progress
 //! under its id, and its spec, which is written once, under the next key. An older task keeps its
 //! single row until it is deleted.
 
+use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteArray, Bytes};
 
-use ipfs_kit_base::cbor;
+use ipfs_kit_base::{NodeId, cbor};
 
-use super::{
+use super::batch_rows::Place;
+use crate::model::{Fence, TaskId, TaskRecord, TaskSpec, progress::Progress, task::FailedAttempt};
+use crate::state::{
     error::StateError,
-    records::{self, TASKS, TaskRow},
+    records::{self, TASKS},
     view::StateRead,
 };
-use crate::model::{Fence, TaskId, TaskSpec, progress::Progress};
 
 /// The format version of a row without the spec.
 const SPLIT_VERSION: u8 = 2;
+
+/// A task record with internal fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::state) struct TaskRow {
+    pub record: TaskRecord,
+    /// Nodes whose attempts failed or expired, oldest first.
+    pub tried: Vec<NodeId>,
+    /// The last reported outcome as its fence and the start of its hash, so that a repeated report
+    /// is harmless.
+    #[serde(rename = "told")]
+    pub last_report: Option<(Fence, [u8; 8])>,
+    /// The failed attempts, oldest first; empty below
+    /// [`FAILURES_LEVEL`](crate::state::upgrade::FAILURES_LEVEL).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailedAttempt>,
+    /// Whether the spec has a row of its own.
+    #[serde(skip)]
+    pub is_split: bool,
+    /// Set while the task is in a [batch](super::batch_rows).
+    #[serde(skip)]
+    pub place: Option<Place>,
+}
 
 /// [`TaskRow::last_report`] as it is stored: epoch, index and digest.
 type Report = (u16, u64, ByteArray<8>);

@@ -1,34 +1,36 @@
-//! Sans-IO: commands on tasks. A task is accepted once, has one owner at a time, and ends once.
+//! Sans-IO: the commands on single tasks.
 
 use sha2::{Digest, Sha256};
 
-use ipfs_kit_base::{Kind, NodeId, PeerId, cbor, units::plural};
+use ipfs_kit_base::{Kind, NodeId, cbor, units::plural};
 
 use crate::model::{
-    Fence, MemberState, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
-    spec::{CLOCK_SKEW_MS, IN_JOB, MAX_LIFE_MS},
+    Fence, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
     task::{FailedAttempt, MAX_MESSAGE_BYTES},
 };
 
 use super::{
-    FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, MAX_TASKS, MAX_TRIED, RESERVED_TASKS,
-    TASK_KEPT_MS,
-    apply::EntryContext,
+    MAX_TASKS, RESERVED_TASKS, TaskRow,
     batch_rows::BatchId,
-    command::{Event, Reply},
+    pruning::{self, prune_key},
+    task_rows::{self, encode_spec, spec_key},
+};
+use crate::state::{
+    FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, TASK_KEPT_MS,
+    apply::EntryContext,
+    command::Reply,
     error::StateError,
     pins::pin_limit_reached,
-    pruning::{self, prune_key},
-    reader::{StateReader, get, id_of, member_row},
-    records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
+    reader::id_of,
+    records::{PinId, TASK_ENDS, TASK_STATES, TASKS},
     stored_errors,
-    task_rows::{encode_spec, spec_key},
+    tasks::{TaskChange, no_such_task},
     upgrade::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
     view::StateRead,
 };
 
-/// From this feature level on, an attempt that a stopping member returns does not count.
-pub const FREE_RETURN_LEVEL: u32 = 8;
+/// The limit of nodes in a task's list of failed attempts.
+const MAX_TRIED: usize = 5;
 /// The delay before a failed task is retried is this many milliseconds, doubled once for each
 /// attempt so far. The result is stored, so it cannot follow the shared retry policy.
 const RETRY_BASE_DELAY_MS: u64 = 500;
@@ -73,15 +75,6 @@ fn truncate(text: &str, limit: usize) -> String {
 pub(super) fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
     let hash = Sha256::digest(cbor::to_vec(&(node, outcome)));
     std::array::from_fn(|i| hash[i])
-}
-
-impl<R: StateRead> StateReader<R> {
-    /// Whether members copy a pin. They leave out the outputs of a job's tasks unless `with_jobs`:
-    /// the job repeats a task whose output is lost, and pins its own result.
-    pub fn is_copied(&self, pin: &PinRecord, with_jobs: bool) -> bool {
-        let is_in_job = |task| matches!(self.task(task), Ok(Some(record)) if record.spec.params.contains_key(IN_JOB));
-        with_jobs || !pin.task.as_ref().is_some_and(is_in_job)
-    }
 }
 
 impl EntryContext<'_, '_> {
@@ -132,7 +125,7 @@ impl EntryContext<'_, '_> {
         }
 
         let id = record.id;
-        let bytes = self.view.tasks.encode(self.view, row);
+        let bytes = task_rows::encode(&row);
         self.view.put(TASKS, id.0, bytes);
         Ok(())
     }
@@ -140,19 +133,11 @@ impl EntryContext<'_, '_> {
     /// Moves a task to the final `state`.
     fn end(&mut self, mut row: TaskRow, state: TaskState) -> Result<Reply, StateError> {
         let old = row.record.state;
-        let attempt = match (old, row.record.node, row.record.fence) {
-            (TaskState::Assigned, Some(node), Some(fence)) => Some((node, fence)),
-            _ => None,
-        };
-
         let task = row.record.id;
         row.record.state = state;
         self.save_task(row, Some(old))?;
-        self.events.push(Event::TaskEnded {
-            id: task,
-            state,
-            attempt,
-        });
+        let was_assigned = old == TaskState::Assigned;
+        self.announce_row(&task, TaskChange::Ended { was_assigned })?;
         Ok(Reply::Completed {
             task,
             state,
@@ -160,7 +145,11 @@ impl EntryContext<'_, '_> {
         })
     }
 
-    pub(super) fn submit(&mut self, task: &TaskId, spec: &TaskSpec) -> Result<Reply, StateError> {
+    pub(in crate::state) fn submit(
+        &mut self,
+        task: &TaskId,
+        spec: &TaskSpec,
+    ) -> Result<Reply, StateError> {
         self.submit_hashed(task, spec, spec.id())
     }
 
@@ -211,7 +200,7 @@ impl EntryContext<'_, '_> {
             self.save_task(row, None)?;
         }
 
-        self.events.push(Event::TaskSubmitted { id: *task });
+        self.announce_row(task, TaskChange::Accepted)?;
         Ok(Reply::Task {
             id: *task,
             index: self.index,
@@ -228,37 +217,11 @@ impl EntryContext<'_, '_> {
     ) -> Result<Option<Reply>, StateError> {
         let refuse = |kind: Kind, message: &str| Ok(Some(Reply::refused(kind, message)));
 
-        let keys = || StateReader::new(&*self.view).key_history();
-        if self.meta.cluster != Some(spec.cluster) && !keys()?.ids.contains(&spec.cluster) {
-            return refuse(Kind::Invalid, "the spec is for another cluster");
-        }
-        if let Err(error) = spec.check_sizes() {
-            return refuse(Kind::Invalid, &error.to_string());
-        }
         if hash != *task {
             return refuse(Kind::Invalid, "the task's id is not the hash of its spec");
         }
-
-        let now = self.meta.time_ms;
-        if spec.not_after_ms <= now {
-            let message = format!(
-                "the task's deadline passed {} ms ago",
-                now - spec.not_after_ms
-            );
-            return refuse(Kind::Timeout, &message);
-        }
-        if spec.not_after_ms > now.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
-            return refuse(
-                Kind::Invalid,
-                "the task's deadline is more than 24 hours away",
-            );
-        }
-        if self.may_be_pruned(spec)? {
-            let message = format!(
-                "task {task} is too old: the cluster no longer knows whether it has run; submit a \
-                 new one"
-            );
-            return refuse(Kind::Conflict, &message);
+        if let Some(refusal) = self.check_spec(task, spec)? {
+            return Ok(Some(refusal));
         }
 
         let reserve = if self.level >= PRUNE_LEVEL {
@@ -275,19 +238,7 @@ impl EntryContext<'_, '_> {
         Ok(None)
     }
 
-    /// The peer id of a member that takes tasks.
-    pub(super) fn assignee(&mut self, node: NodeId) -> Result<Option<PeerId>, StateError> {
-        if let Some(known) = self.assignees.get(&node) {
-            return Ok(*known);
-        }
-
-        let row = member_row(self.view, node)?.filter(|row| row.member.state == MemberState::Alive);
-        let peer = row.map(|row| row.member.peer);
-        self.assignees.insert(node, peer);
-        Ok(peer)
-    }
-
-    pub(super) fn assign(
+    pub(in crate::state) fn assign(
         &mut self,
         task: &TaskId,
         node: NodeId,
@@ -337,15 +288,11 @@ impl EntryContext<'_, '_> {
         record.worker = Some(worker);
         self.save_task(row, Some(TaskState::Pending))?;
 
-        self.events.push(Event::TaskAssigned {
-            id: *task,
-            node,
-            fence,
-        });
+        self.announce_row(task, TaskChange::Assigned)?;
         Ok(Reply::Assigned { task: *task, fence })
     }
 
-    pub(super) fn complete(
+    pub(in crate::state) fn complete(
         &mut self,
         task: &TaskId,
         fence: Fence,
@@ -454,9 +401,7 @@ impl EntryContext<'_, '_> {
         record.state = TaskState::Pending;
         self.save_task(row, Some(old))?;
 
-        if let Some((node, fence)) = attempt {
-            self.events.push(Event::TaskRequeued { id, node, fence });
-        }
+        self.announce_row(&id, TaskChange::Requeued)?;
         Ok(Reply::Completed {
             task: id,
             state: TaskState::Pending,
@@ -464,7 +409,10 @@ impl EntryContext<'_, '_> {
         })
     }
 
-    pub(super) fn cancel(&mut self, task: &TaskId) -> Result<Reply, StateError> {
+    pub(in crate::state) fn cancel_unconverted(
+        &mut self,
+        task: &TaskId,
+    ) -> Result<Reply, StateError> {
         let Some(row) = self.task_row(task)? else {
             return Ok(no_such_task(task));
         };
@@ -503,36 +451,15 @@ impl EntryContext<'_, '_> {
         Ok(())
     }
 
-    /// Requeues the tasks of those of `attempts` that are still running, as if they had not begun.
-    pub(super) fn return_attempts(
+    pub(in crate::state) fn return_attempts(
         &mut self,
         attempts: &[(TaskId, Fence)],
     ) -> Result<Reply, StateError> {
-        if self.level < FREE_RETURN_LEVEL {
-            self.end_attempts(attempts, stored_errors::WORKER_STOPPED)?;
-            return Ok(self.done());
-        }
-
-        for &(id, fence) in attempts {
-            let Some(mut row) = self.task_row(&id)? else {
-                continue;
-            };
-            let record = &mut row.record;
-            if let Some(node) = record.node
-                && record.state == TaskState::Assigned
-                && record.fence == Some(fence)
-            {
-                record.state = TaskState::Pending;
-                record.attempts -= 1;
-                record.not_before_ms = self.meta.time_ms;
-                self.save_task(row, Some(TaskState::Assigned))?;
-                self.events.push(Event::TaskRequeued { id, node, fence });
-            }
-        }
+        self.end_attempts(attempts, stored_errors::WORKER_STOPPED)?;
         Ok(self.done())
     }
 
-    pub(super) fn expire(
+    pub(in crate::state) fn expire(
         &mut self,
         leases: &[(TaskId, Fence)],
         tasks: &[TaskId],
@@ -555,6 +482,12 @@ impl EntryContext<'_, '_> {
 
     /// Deletes an ended task with its index rows and the pin of its result.
     pub(super) fn delete_task(&mut self, record: &TaskRecord) -> Result<(), StateError> {
+        self.delete_rows_of_task(record);
+        self.meta.tasks = self.meta.tasks.saturating_sub(1);
+        self.release_result(record.id)
+    }
+
+    pub(super) fn delete_rows_of_task(&mut self, record: &TaskRecord) {
         self.view.delete(
             TASK_STATES,
             state_key(record.state, record.accepted_index, &record.id),
@@ -566,22 +499,9 @@ impl EntryContext<'_, '_> {
 
         self.view.delete(TASKS, record.id.0);
         self.view.delete(TASKS, spec_key(&record.id));
-        self.meta.tasks = self.meta.tasks.saturating_sub(1);
-        self.release_result(record.id)
     }
 
-    /// Removes the pin of a task's result, if there is one.
-    pub(super) fn release_result(&mut self, task: TaskId) -> Result<(), StateError> {
-        let pin = PinId(task.0);
-        if let Some(result) =
-            get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(task))
-        {
-            self.remove_pin(pin, &result);
-        }
-        Ok(())
-    }
-
-    pub(super) fn forget_tasks(&mut self, before_ms: u64) -> Result<Reply, StateError> {
+    pub(in crate::state) fn forget_tasks(&mut self, before_ms: u64) -> Result<Reply, StateError> {
         let before = before_ms.min(self.meta.time_ms).to_be_bytes();
         let mut deleted = 0;
         for (key, _) in self
@@ -590,7 +510,7 @@ impl EntryContext<'_, '_> {
         {
             let id = key.get(size_of::<u64>()..).unwrap_or_default();
             if let Some(id) = BatchId::from_bytes(id) {
-                if let Some(batch) = self.view.tasks.batch(self.view, id)? {
+                if let Some(batch) = self.batch(id)? {
                     deleted += self.delete_batch(&batch)?;
                 }
             } else if let Some(row) = self.task_row(&TaskId(id_of(TASK_ENDS, id)?))? {
@@ -605,8 +525,4 @@ impl EntryContext<'_, '_> {
         }
         Ok(self.done())
     }
-}
-
-fn no_such_task(task: &TaskId) -> Reply {
-    Reply::refused(Kind::NotFound, format!("there is no task {task}"))
 }

@@ -2,22 +2,19 @@
 //!
 //! Each stands for one single command for each of its tasks, and has their effects and their
 //! replies. It names tasks by their positions, so in the common case it reads no task's row. For
-//! anything else it runs the single command. [`packing`](super::packing) makes them.
+//! anything else it runs the single command.
 
 use serde::{Deserialize, Serialize};
 
 use ipfs_kit_base::{Kind, NodeId, PeerId};
 
-use super::{
-    apply::EntryContext,
-    batch_rows::{BatchId, Outputs, Place, Positions, SpecFields, bit, each_position},
-    command::{Event, Reply},
-    error::StateError,
-    upgrade::BATCH_LEVEL,
-};
+use super::batch_rows::{BatchId, Outputs, Place, Positions, SpecFields, bit, each_position};
 use crate::model::{ClusterId, Fence, Outcome, TaskId, TaskState};
+use crate::state::{
+    apply::EntryContext, command::Reply, error::StateError, tasks::TaskChange, upgrade::BATCH_LEVEL,
+};
 
-/// The body of [`Command::Batch`](super::Command::Batch).
+/// The body of [`Command::Batch`](crate::state::Command::Batch).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum BatchCommand {
@@ -47,7 +44,7 @@ pub enum BatchCommand {
 
 impl BatchCommand {
     /// The number of tasks that it submits.
-    pub(super) fn submissions(&self) -> usize {
+    pub(in crate::state) fn submissions(&self) -> usize {
         match self {
             BatchCommand::Submit { specs, .. } => specs.len(),
             _ => 0,
@@ -74,8 +71,11 @@ fn no_such_task() -> Reply {
 
 impl EntryContext<'_, '_> {
     /// Returns a reply for each step: first for the submissions, then by range and position.
-    pub(super) fn run_batch(&mut self, command: &BatchCommand) -> Result<Vec<Reply>, StateError> {
-        if self.level < BATCH_LEVEL {
+    pub(in crate::state) fn run_batch(
+        &mut self,
+        command: &BatchCommand,
+    ) -> Result<Vec<Reply>, StateError> {
+        if self.level != BATCH_LEVEL {
             let message = format!("the command needs feature level {BATCH_LEVEL}");
             let refusal = Reply::refused(Kind::Conflict, message);
             return Ok(vec![refusal; command.steps()]);
@@ -174,7 +174,7 @@ impl EntryContext<'_, '_> {
 
         let mut replies = Vec::with_capacity(tasks.len());
         for id in tasks.into_iter().flatten() {
-            self.events.push(Event::TaskAssigned { id, node, fence });
+            self.announce_row(&id, TaskChange::Assigned)?;
             replies.push(Reply::Assigned { task: id, fence });
         }
         Ok(replies)
@@ -184,7 +184,7 @@ impl EntryContext<'_, '_> {
         &mut self,
         id: BatchId,
         positions: Positions,
-        attempt @ (node, fence): (NodeId, Fence),
+        (node, fence): (NodeId, Fence),
         outputs: &Outputs,
     ) -> Result<Vec<Reply>, StateError> {
         let Some(batch) = self.batch(id)? else {
@@ -213,11 +213,7 @@ impl EntryContext<'_, '_> {
             let state = TaskState::Completed;
             self.steps_of(id)?.complete(bit(position), index, time_ms);
             self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
-            self.events.push(Event::TaskEnded {
-                id: task,
-                state,
-                attempt: Some(attempt),
-            });
+            self.announce_row(&task, TaskChange::Ended { was_assigned: true })?;
             replies.push(Reply::Completed { task, state, index });
         }
         Ok(replies)
