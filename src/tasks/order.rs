@@ -404,7 +404,7 @@ impl Order {
         let is_new = is_acceptance && task.accepted.is_none();
         match is_acceptance {
             true => task.accepted = Some(receipt),
-            false => task.outcome = Some(receipt).filter(|_| wait.is_some()),
+            false => task.outcome = wait.map(|_| receipt),
         }
 
         match wait.filter(|_| task.outcome.is_none()) {

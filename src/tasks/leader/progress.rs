@@ -121,6 +121,12 @@ impl Leader {
 
         let session = self.sessions.get(&node);
         let prefetches = session.is_some_and(MemberSession::prefetches);
+        if let Some((_, first)) = run.tasks().next() {
+            let alike = run.tasks().filter(|(_, spec)| spec.kind == first.kind);
+            self.prefetch
+                .completed_together(node, &first.kind, alike.count());
+        }
+
         let now = boot_ms();
         for (_, spec) in run.tasks() {
             self.prefetch.completed(node, &spec.kind, prefetches, now);

@@ -87,8 +87,8 @@ pub(super) struct QueueKey {
     /// The [`Turn::position`] of the task.
     position: i64,
     batch: BatchId,
-    /// The task that was the entry's first.
-    pub task: TaskId,
+    /// Counts the entries. A task cannot name one: it may leave it, and be queued again.
+    entry: u64,
 }
 
 /// The queue of pending tasks, and the assignments being proposed.
@@ -96,6 +96,8 @@ pub(super) struct QueueKey {
 pub(super) struct PendingTasks {
     pub queue: BTreeMap<QueueKey, PendingTask>,
     turns: Turns,
+    /// The number of the last entry.
+    entries: u64,
     /// How many classes have more than their share of the queue.
     large_classes: usize,
     pub keys: HashMap<TaskId, QueueKey>,
@@ -149,11 +151,12 @@ impl PendingTasks {
             tried,
         } = candidate;
 
-        let turn = self.turns.give(record, tasks.len());
+        self.entries += 1;
+        let turn = self.turns.give(self.entries, record, tasks.len());
         let key = QueueKey {
             position: turn.position,
             batch,
-            task: record.id,
+            entry: self.entries,
         };
         self.keys.extend(tasks.iter().map(|task| (*task, key)));
 
@@ -268,7 +271,7 @@ impl PendingTasks {
         let Some(mut waiting) = self.queue.remove(&key) else {
             return;
         };
-        waiting.turn = self.turns.skip(key.task, waiting.turn, turns);
+        waiting.turn = self.turns.skip(key.entry, waiting.turn, turns);
         let later = QueueKey {
             position: waiting.turn.position,
             ..key
@@ -314,7 +317,7 @@ impl PendingTasks {
             self.keys.remove(task);
         }
 
-        self.turns.end(key.task, waiting.turn);
+        self.turns.end(key.entry, waiting.turn);
         if self.turns.waiting(waiting.turn.class) == CLASS_SHARE {
             self.large_classes -= 1;
         }

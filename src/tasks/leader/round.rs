@@ -169,7 +169,11 @@ impl Leader {
         };
         let slots = self.slots_by_role.get(&session.role).copied().unwrap_or(0);
         let share = load as u64 * u64::from(worker.capacity) / slots.max(1);
-        share.min(room.into()) as u32
+        let burst = self
+            .prefetch
+            .burst(node, &task.demand.kind, worker.capacity);
+        let with_burst = worker.load.saturating_add(burst);
+        share.max(with_burst.into()).min(room.into()) as u32
     }
 
     /// Reviews the tasks that wait for a holder which has left, is drained or no longer responds.
@@ -236,12 +240,12 @@ impl Leader {
             return self.keep_waiting(round, &task);
         };
 
+        let next = self.pending.next_tasks(key).to_vec();
         if has_input {
             let is_held = task.holders.contains(&node);
-            self.pending.held.insert(key.task, is_held);
+            self.pending.held.insert(next[0], is_held);
         }
 
-        let next = self.pending.next_tasks(key).to_vec();
         let load = self.reservations.len() + next.len();
         let count = self.fill(round, &task, node, &next, load);
         self.update_slots(round.now);

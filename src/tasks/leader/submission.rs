@@ -406,6 +406,12 @@ mod tests {
         assert_eq!(runs_of(&mut leader, 4), [1; 4]);
         assert_eq!(runs_of(&mut leader, 40), [10; 4]);
 
+        // Tasks that end at one stroke wake fewer workers.
+        for node in nodes {
+            leader.prefetch.completed_together(node, "short", 10);
+        }
+        assert_eq!(runs_of(&mut leader, 40), [20; 2]);
+
         drop(leader);
         master.stop().await;
     }

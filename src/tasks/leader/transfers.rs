@@ -57,7 +57,7 @@ impl Leader {
                 let (tasks, inputs) = wanted.entry(*holder).or_default();
                 if tasks.len() < MAX_SIZES {
                     waiting.size = InputSize::Unknown;
-                    tasks.push(key.task);
+                    tasks.extend(&waiting.tasks);
                     inputs.push(input);
                 } else {
                     postponed.push(key);

@@ -13,7 +13,7 @@ use std::{
 };
 
 use ipfs_kit_base::PeerId;
-use ipfs_kit_cluster::model::{TaskId, TaskRecord, TaskSpec, needs::NEEDS};
+use ipfs_kit_cluster::model::{TaskRecord, TaskSpec, needs::NEEDS};
 
 /// How many turns earlier a task comes for each step of its priority.
 const TURNS_PER_STEP: i64 = 10;
@@ -52,8 +52,8 @@ pub(crate) struct Turns {
     now: i64,
     /// The last turn given to each author for a kind, if it is still to come.
     last: HashMap<(PeerId, u64), i64>,
-    /// The tasks that wait, by the numbers of their turns.
-    waiting: HashMap<TaskClass, BTreeSet<(i64, TaskId)>>,
+    /// The numbers of the queue's entries, by the numbers of their turns.
+    waiting: HashMap<TaskClass, BTreeSet<(i64, u64)>>,
 }
 
 impl Turns {
@@ -72,7 +72,7 @@ impl Turns {
         let waiting = self
             .waiting
             .get(&class)
-            .and_then(|tasks| tasks.range((number + 1, TaskId([0; 32]))..).next());
+            .and_then(|tasks| tasks.range((number + 1, 0)..).next());
         let new = self.now.max(number) + 1;
         waiting.map_or(new, |(waiting, _)| new.min(*waiting))
     }
@@ -97,9 +97,9 @@ impl Turns {
         }
     }
 
-    /// Gives `count` tasks the turns from that of [`Turns::next`] on. They wait under the id of the
-    /// first until [`Turns::end`].
-    pub(crate) fn give(&mut self, task: &TaskRecord, count: usize) -> Turn {
+    /// Gives `count` tasks the turns from that of [`Turns::next`] on. They wait as `entry`
+    /// until [`Turns::end`].
+    pub(crate) fn give(&mut self, entry: u64, task: &TaskRecord, count: usize) -> Turn {
         let turn = self.next(task);
         if task.attempts == 0 {
             let last = turn.number + count as i64 - 1;
@@ -108,7 +108,7 @@ impl Turns {
         self.waiting
             .entry(turn.class)
             .or_default()
-            .insert((turn.number, task.id));
+            .insert((turn.number, entry));
         turn
     }
 
@@ -122,16 +122,16 @@ impl Turns {
         }
     }
 
-    /// The turn of the tasks that still wait under the id `first`, after `count` have had theirs.
-    pub(super) fn skip(&mut self, first: TaskId, turn: Turn, count: usize) -> Turn {
+    /// The turn of the tasks that still wait as `entry`, after `count` have had theirs.
+    pub(super) fn skip(&mut self, entry: u64, turn: Turn, count: usize) -> Turn {
         let later = Turn {
             number: turn.number + count as i64,
             position: turn.position + count as i64,
             ..turn
         };
         let waiting = self.waiting.entry(turn.class).or_default();
-        waiting.remove(&(turn.number, first));
-        waiting.insert((later.number, first));
+        waiting.remove(&(turn.number, entry));
+        waiting.insert((later.number, entry));
         later
     }
 
@@ -140,14 +140,14 @@ impl Turns {
         self.now = self.now.max(position);
     }
 
-    /// Removes a task that no longer waits.
-    pub(super) fn end(&mut self, task: TaskId, turn: Turn) {
+    /// Removes an entry that no longer waits.
+    pub(super) fn end(&mut self, entry: u64, turn: Turn) {
         if let Some(waiting) = self.waiting.get_mut(&turn.class) {
-            waiting.remove(&(turn.number, task));
+            waiting.remove(&(turn.number, entry));
         }
     }
 
-    /// How many tasks of a class wait.
+    /// How many entries of a class wait.
     pub(super) fn waiting(&self, class: TaskClass) -> usize {
         self.waiting.get(&class).map_or(0, BTreeSet::len)
     }

@@ -61,6 +61,8 @@ impl RequeueCause {
 pub(crate) struct Prefetch {
     /// The times of recent completions by member and kind, the oldest first.
     recent: BTreeMap<NodeId, BTreeMap<String, VecDeque<u64>>>,
+    /// The kind and the number of the tasks that each member has last completed at one stroke.
+    bursts: BTreeMap<NodeId, (String, usize)>,
     /// The length of the longest list in `recent`.
     widest: usize,
     /// When each member last completed a task.
@@ -97,6 +99,20 @@ impl Prefetch {
         }
     }
 
+    /// A member has reported `count` tasks of a kind together.
+    pub(crate) fn completed_together(&mut self, node: NodeId, kind: &str, count: usize) {
+        self.bursts.insert(node, (kind.into(), count));
+    }
+
+    /// How many tasks of a kind a member gets together, whatever its share. If it completes more at
+    /// one stroke than it has slots, they take less time than waking another member would.
+    pub(crate) fn burst(&self, node: NodeId, kind: &str, capacity: u32) -> u32 {
+        match self.bursts.get(&node) {
+            Some((last, count)) if last == kind && *count as u32 > capacity => 2 * *count as u32,
+            _ => 0,
+        }
+    }
+
     /// Forgets completions that no longer count. `round_trip` returns the latency to a member, if
     /// known.
     pub(crate) fn expire(&mut self, now_ms: u64, round_trip: impl Fn(NodeId) -> Option<Duration>) {
@@ -126,6 +142,7 @@ impl Prefetch {
     /// Forgets a member whose session has ended.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.recent.remove(&node);
+        self.bursts.remove(&node);
         self.last_ms.remove(&node);
     }
 
@@ -146,18 +163,14 @@ impl Prefetch {
             .map_or(u64::MAX, |last| now_ms.saturating_sub(*last))
     }
 
-    /// The interval between log entries about tasks while `live` tasks have not ended: workers with
-    /// prefetched tasks stay busy while commands are batched.
+    /// The interval between log entries about tasks while bulk tasks arrive, and `live` tasks have
+    /// not ended: workers with prefetched tasks stay busy while commands are batched.
     pub(crate) fn linger(&self, live: usize) -> Duration {
-        // The author of bulk tasks is about to submit more, so recent submissions count as load.
-        let live = if live == 0 {
-            0
-        } else {
-            live.max(self.bulk.len())
-        };
-        if live <= MAX_UNDELAYED_TASKS {
+        if live == 0 || self.bulk.is_empty() {
             return Duration::ZERO;
         }
+        // Their author is about to submit more, so recent submissions count as load.
+        let live = live.max(self.bulk.len());
         LINGER_PER_TASK * live.min(self.widest).saturating_sub(MAX_UNDELAYED_TASKS) as u32
     }
 }
@@ -183,7 +196,7 @@ mod tests {
         assert_eq!(windows, [512, 8, 8]);
         assert_eq!(
             [128, 10_000].map(|live| prefetch.linger(live).as_millis()),
-            [0, 76]
+            [0, 0]
         );
 
         (0..1_000).for_each(|_| prefetch.bulk_submitted(100));

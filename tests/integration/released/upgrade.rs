@@ -311,6 +311,7 @@ impl Stored {
 fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     let mut mixed = Mixed::new();
     mixed.settings.extend(spread::SETTINGS);
+    let gates = Tasks::install_handler(&mut mixed);
 
     let mut members = vec![Member::released(&mixed, "m1", None)];
     // Six daemons that copy parts can starve the leader of a small machine.
@@ -343,7 +344,7 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     let waiting = members[w1].json(&format!(
         "job run word-count --over {input} --chunk 1 --needs w2 --detach"
     ));
-    let tasks = Tasks::submit(&members[w1], &members[w1..]);
+    let tasks = Tasks::submit(&members[w1], gates);
     let mut step = |members: &[Member], writers: &[usize], is_paused| {
         // Before the next push, which would send lost blocks again.
         if !stored.versions.is_empty() {

@@ -247,7 +247,7 @@ proptest! {
             machine.time_ms += elapsed;
             let mut requests = requests(&machine, step);
             for request in requests.iter_mut().filter(|_| newest_level) {
-                request.command = runs::translate(&[request.command.clone()]).remove(0);
+                request.command = runs::translate(std::slice::from_ref(&request.command)).remove(0);
             }
             let entry =
                 Entry { time_ms: machine.time_ms, proposer: FOUNDER, requests: requests.clone() };

@@ -97,7 +97,8 @@ async fn leader_beside(master: &Node) -> Leader {
 
 /// How many tasks come before one in the queue.
 fn position(leader: &Leader, task: TaskId) -> Option<usize> {
-    leader.pending.queue.keys().position(|key| key.task == task)
+    let mut entries = leader.pending.queue.values();
+    entries.position(|entry| entry.tasks.contains(&task))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -208,9 +209,9 @@ async fn a_displaced_task_gives_its_turn_back() {
     let first: Vec<_> = leader
         .pending
         .queue
-        .keys()
+        .values()
         .take(100)
-        .map(|key| key.task)
+        .map(|entry| entry.tasks[0])
         .collect();
     for task in first {
         take(&mut leader, task);
@@ -277,6 +278,30 @@ async fn a_batch_is_one_entry_and_takes_turns_with_other_authors() {
     assert_eq!(rest, [&many[15..20], &many[21..64]].concat());
     assert_eq!(serve(&mut leader, usize::MAX), many[64..]);
     assert!(leader.pending.keys.is_empty());
+
+    drop(leader);
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_that_returns_to_the_queue_displaces_none_of_its_batch() {
+    let master = Node::start().await;
+    let mut leader = leader_beside(&master).await;
+    let tasks = vec![NewTask::of_kind("slow"); 3];
+    let tasks = log_batches(&leader, PeerId::random(), tasks, 3).await;
+    leader.enqueue_by_id(&tasks);
+    take(&mut leader, tasks[0]);
+
+    // A retry does not wait again, so it gets the turn that the rest of its batch has.
+    let mut retry = leader.known_runs(&tasks[..1]).unwrap().remove(0);
+    retry.status.attempts = 1;
+    leader.pending.forget(&tasks[0]);
+    leader
+        .pending
+        .turns
+        .advance_to(leader.pending.keys[&tasks[1]].position);
+    leader.enqueue(&retry, false);
+    assert!(tasks.iter().all(|task| position(&leader, *task).is_some()));
 
     drop(leader);
     master.stop().await;

@@ -2,10 +2,9 @@
 
 use std::{fs, path::PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{Member, text};
-use crate::common::until;
+use super::{Member, Mixed, text};
 
 pub(super) struct Tasks {
     /// A running task ends when this folder has a file with the name in its parameters.
@@ -17,8 +16,9 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub(super) fn submit(author: &Member, workers: &[Member]) -> Tasks {
-        let gates = author.daemon.repo.with_file_name("gates");
+    /// Gives every member the handler `gate`, and returns the folder of the gates.
+    pub(super) fn install_handler(mixed: &mut Mixed) -> PathBuf {
+        let gates = mixed.dir.path().join("gates");
         fs::create_dir(&gates).unwrap();
         let script = format!(
             "gate={}/$(grep -o 'early\\|late' params.json); until [ -e $gate ]; do sleep 0.2; done",
@@ -26,20 +26,21 @@ impl Tasks {
         );
         let handler =
             json!({"command": ["/bin/sh", "-c", script], "read": [gates], "grace": "100ms"});
-        let settings = json!({"tasks": {"handlers": {"gate": handler}}});
-        for worker in workers {
-            fs::write(worker.daemon.repo.join("config.yaml"), settings.to_string()).unwrap();
-        }
 
+        let file = mixed.dir.path().join("settings.yaml");
+        fs::write(
+            &file,
+            json!({"tasks": {"handlers": {"gate": handler}}}).to_string(),
+        )
+        .unwrap();
+        let path = file.display().to_string().leak();
+        mixed.settings.push(("IPFS_KIT_CONFIG", path));
+        gates
+    }
+
+    pub(super) fn submit(author: &Member, gates: PathBuf) -> Tasks {
         let run = |gate: &str| {
-            let command = format!("task submit gate --param gate={gate} --direct");
-            let mut submitted = None;
-            until("the workers have the handler", || {
-                submitted = Some(author.run(&command)).filter(|out| out.status.success());
-                submitted.is_some()
-            });
-
-            let task: Value = serde_json::from_slice(&submitted.unwrap().stdout).unwrap();
+            let task = author.json(&format!("task submit gate --param gate={gate}"));
             let id = text(&task, "id").to_owned();
             author.shows(&format!("task status {id}"), &json!({"state": "assigned"}));
             id
