@@ -211,7 +211,7 @@ export class IPFSClient {
   ): Promise<Schemas['BatchReply']> {
     const { signal, ...rest } = asOptions(options)
     const body = { direct: true, ...rest, tasks }
-    const reply = await this.api.call('POST /api/v2/tasks/batch', { body, signal })
+    const reply = await this.api.call('POST /api/v2/tasks/batch', { query: { transient: true }, body, signal })
 
     const refused = reply.tasks.filter((task) => task.error_kind)
     if (refused[0]) {

@@ -7844,7 +7844,7 @@ export interface components {
       'POST /api/v2/tasks': {
         request: {
           query?: {
-            /** Lets a cluster with a million task records delete those of completed tasks early, in place of refusing new ones */
+            /** Has no effect */
             transient?: boolean
           }
           /** The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`]. */
@@ -7894,7 +7894,7 @@ export interface components {
       'POST /api/v2/tasks/batch': {
         request: {
           query?: {
-            /** Lets a cluster with a million task records delete those of completed tasks early, in place of refusing new ones */
+            /** Has no effect */
             transient?: boolean
           }
           /** Tasks to submit together. */

@@ -33,7 +33,7 @@ export class TaskCalls {
     if (line?.accepted) return line.accepted
 
     const body = { ...task, direct: true }
-    return this.#api.call('POST /api/v2/tasks', { body, signal })
+    return this.#api.call('POST /api/v2/tasks', { query: { transient: true }, body, signal })
   }
 
   async wait(id: string, signal?: AbortSignal): Promise<Schemas['TaskReport']> {
