@@ -28,7 +28,7 @@ pub const MAX_TEXT_BYTES: usize = 4 * 1024;
 pub const MAX_PIN_CHANGES: usize = 1_000;
 
 /// Why tasks wait during an upgrade.
-pub const TASKS_ARE_PAUSED: &str = "tasks are paused until all masters are upgraded; `ipfs-kit cluster members` shows their versions";
+pub const TASKS_ARE_PAUSED: &str = "tasks are paused until all masters are upgraded";
 
 /// One entry of the Raft log: a batch of requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
