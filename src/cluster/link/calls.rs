@@ -374,8 +374,10 @@ impl Link {
                 response => return Ok(response),
             };
 
+            // A master whose Raft has stopped hears of no leader, however long the caller waits.
+            let stopped = self.master.as_ref().and_then(|it| it.raft.status().stopped);
             Err(ClusterError::NoLeader {
-                reason: reason.into(),
+                reason: stopped.unwrap_or_else(|| reason.into()),
             })
         })
     }
