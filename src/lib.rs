@@ -159,6 +159,7 @@ pub mod store {
 
 /// The handlers that run tasks.
 pub mod work {
+    pub use ipfs_kit_cluster::{TaskValue, ValueError};
     pub use ipfs_kit_worker::{
         ProcessHandler, ProcessLimits, TaskContext, TaskHandler, TaskResult, WorkError,
         run_supervisor,

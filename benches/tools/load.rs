@@ -2,83 +2,81 @@
 //!
 //! `load API_URL WORK CLIENTS SECONDS` prints the rate and the p99 in milliseconds. The kinds of
 //! work:
-//! - `tasks`, `receipts`: no-op tasks from submission to outcome, in one request, or in two with
-//!   signed receipts;
-//! - `pubsub`: as `receipts`, but the daemon publishes them;
-//! - `batches`, `pubsub-batches`: as `tasks` and `pubsub`, with as many tasks at a time, but 32 in
-//!   each request;
-//! - `stream`, `pubsub-stream`: the same through the route that answers for each task as it ends;
+//! - `pubsub`, `direct`: no-op tasks from submission to outcome, each a call of its own on one
+//!   connection; the daemon publishes them, or calls a master;
+//! - `requests`: as `direct`, with an HTTP request for each;
 //! - `pins`, `churn`: new pins of the cluster, or in turns a new pin and its removal;
 //! - `ipfs-cluster`: new pins at the REST API of IPFS Cluster.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
 
-use serde::{Deserialize, de::IgnoredAny};
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 use ipfs_kit_base::{Block, Codec, Hash, random};
 use ipfs_kit_client::{Client, routes};
-use ipfs_kit_server::http::model::TaskReply;
+use ipfs_kit_server::http::rest::{task_batches::BatchTask, task_connection::TaskCall};
 
 use crate::Fail;
 
-const WORK: [&str; 10] = [
-    "tasks",
-    "receipts",
+const WORK: [&str; 6] = [
     "pubsub",
-    "batches",
-    "pubsub-batches",
-    "stream",
-    "pubsub-stream",
+    "direct",
+    "requests",
     "pins",
     "churn",
     "ipfs-cluster",
 ];
-const BATCH_TASKS: usize = 32;
 
-#[derive(Deserialize)]
-struct BatchReply {
-    tasks: Vec<TaskReply>,
-}
+/// Keeps `calls` tasks open on one connection, and returns the time of each.
+async fn over_connection(
+    client: &Client,
+    direct: bool,
+    calls: usize,
+    end: Instant,
+) -> Result<Vec<Duration>, Fail> {
+    let mut connection = client.task_connection().await?;
+    let mut started = HashMap::new();
+    let mut times = Vec::new();
 
-async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
-    let request =
-        json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait_ms": 20_000});
-    let reply: BatchReply = client.post_json("/api/v2/tasks/batch", &request).await?;
-    match reply.tasks.iter().find(|task| task.state != "completed") {
-        Some(task) => Err(format!("{task:?}").into()),
-        None => Ok(()),
+    loop {
+        while started.len() < calls && Instant::now() < end {
+            let index = started.len() + times.len();
+            connection.call(&TaskCall {
+                index,
+                submit: Some(BatchTask {
+                    kind: "noop".into(),
+                    ..BatchTask::default()
+                }),
+                wait: true,
+                direct,
+                ..TaskCall::default()
+            });
+            started.insert(index, Instant::now());
+        }
+        if started.is_empty() {
+            return Ok(times);
+        }
+
+        for line in connection.lines().await? {
+            match (line.ended, line.error) {
+                (Some(ended), _) if ended.task.state == "completed" => {
+                    times.push(started.remove(&line.index).ok_or("a second end")?.elapsed());
+                }
+                (Some(ended), _) => return Err(format!("{ended:?}").into()),
+                (_, Some(error)) => return Err(error.message.into()),
+                (None, None) => {}
+            }
+        }
     }
 }
 
-#[derive(Deserialize)]
-struct StreamLine {
-    ended: Option<TaskReply>,
-}
-
-async fn stream(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
-    let request =
-        json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait": true});
-    let mut lines = client.post_lines("/api/v2/tasks/stream", &request).await?;
-
-    let mut completed = 0;
-    while let Some(StreamLine { ended }) = lines.next().await? {
-        completed += usize::from(ended.is_some_and(|task| task.state == "completed"));
-    }
-    if completed < size {
-        return Err(format!("only {completed} of {size} tasks have completed").into());
-    }
-    Ok(())
-}
-
-async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
-    let request = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
-    let order = serde_json::from_value(request)?;
-    let mut task = client.post(routes::TASKS_SUBMIT, &order).await?;
-    if task.outcome_index.is_none() {
-        task = client.task_wait(&task.id).await?;
-    }
-
+async fn request(client: &Client) -> Result<(), Fail> {
+    let order = serde_json::from_value(json!({"kind": "noop", "wait_ms": 20_000}))?;
+    let task = client.post(routes::TASKS_SUBMIT, &order).await?.task;
     if task.state == "completed" {
         Ok(())
     } else {
@@ -109,11 +107,6 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         }
         _ => return Err(format!("usage: load API_URL {} CLIENTS SECONDS", WORK.join("|")).into()),
     };
-    let size = if work.ends_with("batches") || work.ends_with("stream") {
-        clients.clamp(1, BATCH_TASKS)
-    } else {
-        1
-    };
 
     let duration = Duration::from_secs(seconds.parse()?);
     let began = Instant::now();
@@ -125,13 +118,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         while began.elapsed() < duration {
             let start = Instant::now();
             match work {
-                "tasks" => task(&client, true, Some(5_000)).await?,
-                "receipts" => task(&client, true, None).await?,
-                "pubsub" => task(&client, false, None).await?,
-                "batches" => batch(&client, true, size).await?,
-                "pubsub-batches" => batch(&client, false, size).await?,
-                "stream" => stream(&client, true, size).await?,
-                "pubsub-stream" => stream(&client, false, size).await?,
+                "requests" => request(&client).await?,
                 "ipfs-cluster" => {
                     // The client takes static routes, and this process ends in seconds.
                     client
@@ -154,10 +141,15 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         Ok::<_, Fail>(times)
     };
 
-    let mut times = futures::future::try_join_all((0..clients / size).map(one_client))
-        .await?
-        .concat();
-    let rate = (times.len() * size) as f64 / began.elapsed().as_secs_f64();
+    let mut times = if matches!(work, "pubsub" | "direct") {
+        let client = Client::connect(url)?;
+        over_connection(&client, work == "direct", clients, began + duration).await?
+    } else {
+        futures::future::try_join_all((0..clients).map(one_client))
+            .await?
+            .concat()
+    };
+    let rate = times.len() as f64 / began.elapsed().as_secs_f64();
     times.sort();
     println!(
         "{rate:.0} {:.1}",

@@ -33,6 +33,7 @@ pub mod routes;
 pub mod streamed;
 mod subscriptions;
 pub mod survey;
+mod task_connection;
 mod upload;
 
 use ipfs_kit_server::http::{
@@ -49,6 +50,7 @@ pub use files::{FilesAttributes, FilesStyle, FilesWrite};
 pub use ipfs_kit_server::http::outgoing::{ClientError, Lines, Reply};
 pub use list::Listing;
 pub use pins::PinQuery;
+pub use task_connection::TaskConnection;
 
 use std::{path::Path, time::Duration};
 
@@ -407,7 +409,7 @@ impl Client {
 
     /// Waits for a task's outcome receipt.
     pub async fn task_wait(&self, id: &str) -> Result<TaskReply, ClientError> {
-        self.call(routes::TASKS_WAIT, &[("id", id)]).await
+        self.call(routes::TASKS_WAIT.read_as(), &[("id", id)]).await
     }
 
     /// The state of a task.

@@ -212,16 +212,14 @@ routes! {
     SWARM_PEERS = post "/api/v0/swarm/peers": Query => Json<model::SwarmPeers>;
     SWARM_RESOURCES = get "/api/v2/swarm/resources": Query => Json<rest::peers::ResourcesReply>;
     TASKS = get "/api/v2/tasks": Query => Json<rest::tasks::TaskPage>;
-    TASKS_BATCH = post "/api/v2/tasks/batch": Json<rest::task_batches::BatchOrder> => Json<rest::task_batches::BatchReply>;
     TASKS_CANCEL = post "/api/v2/tasks/cancel": Json<rest::tasks::TaskIdRequest> => Json<rest::tasks::TaskReport>;
     TASKS_EXPLAIN = get "/api/v2/tasks/explain": Query => Json<rest::tasks::ExplainReply>;
     TASKS_OUTPUT = get "/api/v2/tasks/output": Query => Json<rest::tasks::OutputReply>;
     TASKS_RESULT = get "/api/v2/tasks/result": Query => Json<serde_json::Value>;
     TASKS_RETRY = post "/api/v2/tasks/retry": Json<rest::tasks::TaskIdRequest> => Json<rest::tasks::TaskReport>;
     TASKS_STATUS = get "/api/v2/tasks/status": Query => Json<rest::tasks::TaskReport>;
-    TASKS_STREAM = post "/api/v2/tasks/stream": Json<rest::task_stream::StreamOrder> => JsonLines<rest::task_stream::StreamLine>;
-    TASKS_SUBMIT = post "/api/v2/tasks": Json<rest::tasks::TaskOrder> => Json<rest::tasks::TaskReply>;
-    TASKS_WAIT = get "/api/v2/tasks/wait": Query => Json<rest::tasks::TaskReply>;
+    TASKS_SUBMIT = post "/api/v2/tasks": Json<rest::tasks::TaskOrder> => Json<rest::tasks::TaskReport>;
+    TASKS_WAIT = get "/api/v2/tasks/wait": Query => Json<rest::tasks::TaskReport>;
     TIERS = get "/api/v2/tiers": Query => Json<rest::tier::TierList>;
     TIERS_ADD = post "/api/v2/tiers": Json<ipfs_kit_tier::TierSpec> => Json<ipfs_kit_tier::Tier>;
     TIERS_ARCHIVE = post "/api/v2/tiers/archive": Json<rest::tier::MoveContent> => Json<rest::tier::BlockTotal>;

@@ -38,7 +38,7 @@ pub use model::alerts::{Alert, problems};
 pub use model::reports::{MemberFit, TaskExplanation, TaskOutput};
 pub use model::{
     Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord,
-    TaskSpec, TaskState, Token, task::FailedAttempt,
+    TaskSpec, TaskState, TaskValue, Token, ValueError, task::FailedAttempt,
 };
 pub use model::{cluster_error as error, view};
 pub use options::{

@@ -81,8 +81,7 @@ impl Cluster {
 
     /// Submits a task to a master and returns its record as soon as it has ended, or as it is after
     /// `wait` (20 s at most). The fastest way to run a short task: one call, and no receipts to
-    /// sign. `timeout` is that of [`Cluster::submit`]. The task's record
-    /// is among the first to be deleted.
+    /// sign. `timeout` is that of [`Cluster::submit`].
     ///
     /// # Errors
     /// As [`Cluster::submit`].

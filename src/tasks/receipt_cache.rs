@@ -107,6 +107,7 @@ mod tests {
             worker: None,
             error: None,
             log_index: 3,
+            value: None,
         });
         assert!(cache.note(outcome.clone()));
         assert_eq!(

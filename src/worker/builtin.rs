@@ -54,6 +54,7 @@ impl InputTask {
                 Ok(TaskResult {
                     cid: Some(input),
                     bytes: 0,
+                    value: None,
                 })
             }
             InputTask::Pin => {

@@ -13,10 +13,11 @@ use std::{
 use bytes::Bytes;
 use futures::Stream;
 use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio_util::sync::CancellationToken;
 
 use ipfs_kit_base::Cid;
-use ipfs_kit_cluster::{BoxFuture, Fence, TaskId, model::handlers::Invocation};
+use ipfs_kit_cluster::{BoxFuture, Fence, TaskId, TaskValue, model::handlers::Invocation};
 use ipfs_kit_ipfs::content::{AddOptions, Content, ContentError};
 use ipfs_kit_store::{blocks::AddGuard, pins::Owner};
 
@@ -26,12 +27,29 @@ use super::{
 };
 
 /// The result of an attempt.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskResult {
     /// The root of the output, if any; its blocks are stored and durable.
     pub cid: Option<Cid>,
     /// The size of the output in bytes.
     pub bytes: u64,
+    /// What the task returns. It travels with the outcome, and is as durable as that.
+    pub value: Option<TaskValue>,
+}
+
+impl TaskResult {
+    /// A result that has a value, and no output.
+    ///
+    /// # Errors
+    /// For a value of over 16 KiB, or without a form in JSON.
+    pub fn of_value(value: &impl Serialize) -> Result<Self, WorkError> {
+        let value = TaskValue::of(value)
+            .map_err(|why| WorkError::failed(format!("invalid value: {why}")))?;
+        Ok(TaskResult {
+            value: Some(value),
+            ..TaskResult::default()
+        })
+    }
 }
 
 /// The input and environment of an attempt.
@@ -53,6 +71,7 @@ pub struct TaskContext {
     /// Cancelled when the attempt must stop. The future is dropped soon after, so only other
     /// threads need to check it.
     pub cancel: CancellationToken,
+    pub(super) args: Option<TaskValue>,
     /// Whether the input is a folder that a job has made for this task.
     pub(super) in_job: bool,
     pub(super) invocation: Invocation,
@@ -117,6 +136,15 @@ impl TaskContext {
         })
     }
 
+    /// Decodes the task's arguments. A task without any has `null`.
+    ///
+    /// # Errors
+    /// For arguments of another type; the task is not tried again.
+    pub fn args<T: DeserializeOwned>(&self) -> Result<T, WorkError> {
+        serde_json::from_str(self.args.as_ref().map_or("null", TaskValue::as_str))
+            .map_err(|why| WorkError::failed(format!("invalid args: {why}")))
+    }
+
     /// Appends a line to the attempt's log, which `task logs` shows. On a full disk the line is
     /// dropped.
     pub async fn print(&self, line: impl Into<String>) {
@@ -170,6 +198,7 @@ impl TaskContext {
         Ok(TaskResult {
             cid: Some(added.cid),
             bytes: added.size,
+            value: None,
         })
     }
 }

@@ -33,7 +33,7 @@ use ipfs_kit_cluster::{
     model::{
         handlers::{BYTES, Invocation},
         needs::{Feature, Needs},
-        spec::{BULK, IN_JOB, NEAR, SUBMITTER},
+        spec::{ARGS, BULK, IN_JOB, NEAR, SUBMITTER},
     },
 };
 use ipfs_kit_ipfs::content::{
@@ -231,7 +231,11 @@ impl TaskRunner {
             runner.record_outcome(&kind, &result, is_retry);
 
             match result {
-                Ok(TaskResult { cid, bytes }) => Outcome::Success { result: cid, bytes },
+                Ok(TaskResult { cid, bytes, value }) => Outcome::Success {
+                    result: cid,
+                    bytes,
+                    value,
+                },
                 Err(error) => {
                     runner.release(&owner).await;
                     // Retry these errors once, in case this worker is the cause.
@@ -282,6 +286,12 @@ impl TaskRunner {
             self.hint_author(cid, &spec);
         }
         let in_job = spec.params.remove(IN_JOB).is_some();
+        let args = spec
+            .params
+            .remove(ARGS)
+            .map(|json| json.parse())
+            .transpose();
+        let args = args.map_err(|why| WorkError::failed(format!("invalid args: {why}")))?;
         // The result must not depend on the scheduling.
         spec.params
             .retain(|name, _| ![NEAR, BULK, BYTES, SUBMITTER].contains(&name.as_str()));
@@ -310,6 +320,7 @@ impl TaskRunner {
             input: spec.input,
             params: spec.params,
             cancel: cancel.clone(),
+            args,
             in_job,
             invocation: invocation.clone(),
             owner: Some(output.clone()),

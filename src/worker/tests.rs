@@ -146,6 +146,7 @@ async fn word_count_output_is_retained_until_released() {
     let Outcome::Success {
         result: Some(cid),
         bytes,
+        value: None,
     } = fixture.work.start(run).await
     else {
         panic!("it failed")
@@ -334,7 +335,8 @@ async fn failures_have_a_message_and_a_retryable_flag() {
         fixture.work.start(assignment("noop", None, 1)).await,
         Outcome::Success {
             result: None,
-            bytes: 0
+            bytes: 0,
+            value: None
         }
     );
 

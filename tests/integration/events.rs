@@ -2,14 +2,15 @@
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
-    net::TcpStream,
     process::{Child, ChildStderr, ChildStdout, Stdio},
 };
 
 use serde_json::{Value, json};
-use tokio_tungstenite::tungstenite::{self, Message, WebSocket, client::IntoClientRequest};
 
-use crate::common::{Cluster, Daemon, Start, binary, http};
+use crate::common::{
+    Cluster, Daemon, Start, binary, http,
+    websocket::{self, WebSocket, close_code},
+};
 
 /// A command that prints a stream as JSON.
 pub struct Follower {
@@ -139,36 +140,12 @@ fn sse(daemon: &Daemon, headers: &str) -> impl FnMut() -> Value + use<> {
     }
 }
 
-fn websocket(
-    daemon: &Daemon,
-    header: Option<(&'static str, &str)>,
-) -> Result<WebSocket<TcpStream>, String> {
-    let stream = daemon.connect();
-    let mut request = format!(
-        "ws://{}/api/v2/events/ws?topics=pins",
-        stream.peer_addr().unwrap()
-    )
-    .into_client_request()
-    .unwrap();
-    if let Some((name, value)) = header {
-        request.headers_mut().insert(name, value.parse().unwrap());
-    }
-
-    tungstenite::client(request, stream)
-        .map(|(socket, _)| socket)
-        .map_err(|error| error.to_string())
+fn websocket(daemon: &Daemon, header: Option<(&'static str, &str)>) -> Result<WebSocket, String> {
+    websocket::open(daemon, "/api/v2/events/ws?topics=pins", header)
 }
 
-fn message(socket: &mut WebSocket<TcpStream>) -> Value {
+fn message(socket: &mut WebSocket) -> Value {
     serde_json::from_str(socket.read().unwrap().to_text().unwrap()).unwrap()
-}
-
-fn close_code(mut socket: WebSocket<TcpStream>) -> u16 {
-    loop {
-        if let Message::Close(frame) = socket.read().unwrap() {
-            return frame.unwrap().code.into();
-        }
-    }
 }
 
 fn without_heartbeats(next: impl FnMut() -> Value) -> Value {

@@ -257,7 +257,11 @@ impl Worker {
             seq,
             task,
             fence,
-            outcome: Outcome::Success { result, bytes: 0 },
+            outcome: Outcome::Success {
+                result,
+                bytes: 0,
+                value: None,
+            },
         };
         attempts.running.remove(&attempt);
         attempts.outbox.insert(seq, (attempt, message.clone()));

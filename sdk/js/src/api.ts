@@ -53,16 +53,22 @@ function clientOptions(first: ClientOptions | string | URL, second: ClientOption
 }
 
 /** The routes whose replies have values of users, in which an integer may have 64 bits. */
-const WITH_USER_VALUES = / \/api\/v2\/(meta|plugins)\b/
+const WITH_USER_VALUES = / \/api\/v2\/(meta|plugins|tasks)\b/
 
 /** An integer that a number would round stays a string of its digits. */
 function keepDigits(_key: string, value: unknown, { source = '' }: { source?: string } = {}) {
   return /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? source : value
 }
 
+/** Parses JSON that has values of users. Most has no long integer, and takes the faster way. */
+export function parseWithUserValues(text: string): unknown {
+  return JSON.parse(text, /\d{16}/.test(text) ? keepDigits : undefined)
+}
+
 export class Api {
   readonly url: string
   readonly #headers: Record<string, string>
+  readonly #protocols: string[]
 
   constructor(options: ClientOptions | string | URL = {}, others: Omit<ClientOptions, 'apiUrl'> = {}) {
     const { apiUrl = 'http://127.0.0.1:5001', token } = clientOptions(options, others)
@@ -72,6 +78,8 @@ export class Api {
     if (token && /[^!-~]/.test(token.trim())) throw new IPFSError('the token has invalid characters', 'invalid')
     this.url = apiUrl.replace(/\/+$/, '')
     this.#headers = token ? { authorization: `Bearer ${token.trim()}` } : {}
+    // A browser sends no header of a WebSocket but its subprotocols, which are words.
+    this.#protocols = token ? ['ipfs-kit', token.trim().replace(/\W/g, '-')] : []
   }
 
   /** The reply of a route that answers with one JSON value; null if it answers with nothing. */
@@ -79,7 +87,8 @@ export class Api {
     const decoder = new TextDecoder()
     let text = ''
     for await (const piece of this.#send(route, request)) text += decoder.decode(piece, { stream: true })
-    return JSON.parse(text || 'null', WITH_USER_VALUES.test(route) ? keepDigits : undefined) as Routes[R]['json']
+    const parse = WITH_USER_VALUES.test(route) ? parseWithUserValues : JSON.parse
+    return parse(text || 'null') as Routes[R]['json']
   }
 
   /** The values of a route that streams JSON lines. Leaving the loop ends the request. */
@@ -98,6 +107,11 @@ export class Api {
   /** The reply of any route, piece by piece. */
   bytes<R extends keyof Routes>(route: R, ...[request]: Arguments<R>): AsyncGenerator<Uint8Array> {
     return this.#send(route, request)
+  }
+
+  /** Opens the WebSocket of a route. */
+  socket(route: keyof Routes): WebSocket {
+    return new WebSocket(this.url.replace('http', 'ws') + route.replace('GET ', ''), this.#protocols)
   }
 
   async *#send(route: string, request: AnyRequest = {}): AsyncGenerator<Uint8Array> {

@@ -191,12 +191,13 @@ export class IPFSClient {
     await this.api.call('POST /api/v2/cluster/pins/rm', { body: { ...rest, cids: [cid] }, signal })
   }
 
-  /** Resolves when a master has accepted the task. Calls that overlap share a request. */
-  async submitTask(task: NewTask, options: Abortable = {}): Promise<Schemas['TaskReply']> {
-    return this.#tasks.submit(task, checked(options).signal)
+  /** Resolves when a master has accepted the task. With `direct`, the node sends it to one instead of publishing it. */
+  async submitTask(task: NewTask, options: Abortable & { direct?: boolean } = {}): Promise<Schemas['TaskReply']> {
+    const { direct, signal } = checked(options, ['direct', 'signal'])
+    return this.#tasks.submit(task, direct, signal)
   }
 
-  /** Resolves when a task has completed; any other end throws a `TaskError`. Calls that overlap share a request. */
+  /** Resolves when a task has completed; any other end throws a `TaskError`. */
   async waitTask(id: string, options: Abortable = {}): Promise<Schemas['TaskReport']> {
     const task = await this.#tasks.wait(id, checked(options).signal)
     if (task.state !== 'completed')
@@ -210,8 +211,7 @@ export class IPFSClient {
     options: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
   ): Promise<Schemas['BatchReply']> {
     const { signal, ...rest } = asOptions(options)
-    const body = { direct: true, ...rest, tasks }
-    const reply = await this.api.call('POST /api/v2/tasks/batch', { query: { transient: true }, body, signal })
+    const reply = await this.api.call('POST /api/v2/tasks/batch', { body: { ...rest, tasks }, signal })
 
     const refused = reply.tasks.filter((task) => task.error_kind)
     if (refused[0]) {

@@ -203,6 +203,11 @@ export interface components {
        */
       state: string
       /**
+       * What the task has returned, as any JSON
+       * @default null
+       */
+      value: unknown
+      /**
        * Peer ID of the task's current or last worker
        * @default null
        */
@@ -2926,8 +2931,18 @@ export interface components {
     }
     /** The error that a request for this task alone would get. */
     StreamError: {
-      /** Its kind, such as `denied`. After `timeout` or `offline`, the task may have been accepted. */
+      /**
+       * The ID of a submitted task; null if it was refused before it got one.
+       * @default null
+       */
+      id: string | null
+      /** Its kind, such as `denied`. */
       kind: string
+      /**
+       * Whether no master has answered the submission, so that the task may run.
+       * @default false
+       */
+      may_be_accepted: boolean
       /** What has failed, and why. */
       message: string
     }
@@ -2939,7 +2954,10 @@ export interface components {
       ended?: components['schemas']['TaskReport'] | null
       /** Why nothing more is reported about the task. */
       error?: components['schemas']['StreamError'] | null
-      /** The task's position in `tasks`, from 0. Those of `follow` continue the count. */
+      /**
+       * The `index` of the call. In a stream it is the task's position in `tasks`, from 0, and those
+       *     of `follow` continue the count.
+       */
       index: number
     }
     /** Lines of text, as in the reply of `swarm/connect`. */
@@ -3081,6 +3099,11 @@ export interface components {
        */
       accepted_ms: number | null
       /**
+       * The task's arguments, as any JSON; null while only its receipt is known
+       * @default null
+       */
+      args: unknown
+      /**
        * How many times the task was assigned to a worker
        * @default null
        */
@@ -3146,6 +3169,13 @@ export interface components {
        */
       outcome_index: number | null
       /**
+       * The task's parameters; empty while only its receipt is known
+       * @default {}
+       */
+      params: {
+        [key: string]: string
+      }
+      /**
        * CID of the result
        * @default null
        */
@@ -3155,6 +3185,11 @@ export interface components {
        * @default
        */
       state: string
+      /**
+       * What the task has returned, as any JSON
+       * @default null
+       */
+      value: unknown
       /**
        * Why the task is not done yet, and which command helps; only `task status` asks for it
        * @default null
@@ -7849,6 +7884,8 @@ export interface components {
           }
           /** The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
+            /** Arguments of the task: any JSON, up to 16 KiB. */
+            args?: unknown
             /**
              * Sends the task to a master instead of publishing it.
              * @default false
@@ -7888,7 +7925,7 @@ export interface components {
             wait_ms?: number | null
           }
         }
-        json: components['schemas']['TaskReply']
+        json: components['schemas']['TaskReport']
       }
       /** Submit up to 1,000 tasks */
       'POST /api/v2/tasks/batch': {
@@ -7914,6 +7951,8 @@ export interface components {
              * @default []
              */
             tasks?: {
+              /** Arguments of the task: any JSON, up to 16 KiB. */
+              args?: unknown
               /**
                * CID of the input.
                * @default null
@@ -7960,6 +7999,10 @@ export interface components {
         }
         json: components['schemas']['TaskReport']
       }
+      /** Submit and follow any number of tasks over a WebSocket */
+      'GET /api/v2/tasks/connection': {
+        request: unknown
+      }
       /** Explain why a task runs where it does */
       'GET /api/v2/tasks/explain': {
         request: {
@@ -7986,7 +8029,7 @@ export interface components {
         }
         json: components['schemas']['OutputReply']
       }
-      /** Read a task's result, if a file */
+      /** Read a task's result, if a file, or else its value */
       'GET /api/v2/tasks/result': {
         request: {
           query: {
@@ -8017,6 +8060,8 @@ export interface components {
         request: {
           /** The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`]. */
           body: {
+            /** Arguments of the task: any JSON, up to 16 KiB. */
+            args?: unknown
             /**
              * Sends the task to a master instead of publishing it.
              * @default false
@@ -8056,7 +8101,7 @@ export interface components {
             wait_ms?: number | null
           }
         }
-        json: components['schemas']['TaskReply']
+        json: components['schemas']['TaskReport']
       }
       /** Show a task as the masters have it */
       'GET /api/v2/tasks/status': {
@@ -8092,6 +8137,8 @@ export interface components {
              * @default []
              */
             tasks?: {
+              /** Arguments of the task: any JSON, up to 16 KiB. */
+              args?: unknown
               /**
                * CID of the input.
                * @default null
@@ -8137,7 +8184,7 @@ export interface components {
             timeout?: string
           }
         }
-        json: components['schemas']['TaskReply']
+        json: components['schemas']['TaskReport']
       }
       /** List the S3 tiers */
       'GET /api/v2/tiers': {

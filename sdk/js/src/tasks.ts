@@ -1,136 +1,153 @@
-/** Submits tasks and waits for them. Calls of one turn of the event loop share a request, whose reply has a line for each. */
-import type { Api, Routes, Schemas } from './api.js'
+/** Submits tasks and waits for them over one WebSocket. Calls of one turn of the event loop share a message. */
+import { type Api, parseWithUserValues, type Routes, type Schemas } from './api.js'
 import { type ErrorKind, IPFSError } from './errors.js'
 
 export type NewTask = NonNullable<Routes['POST /api/v2/tasks/stream']['request']['body']['tasks']>[number]
 type Line = Schemas['StreamLine']
 
-/** A task to submit, or the ID of one to wait for. Without a line, the caller sends a request of its own. */
-interface Call {
-  task: NewTask | string
-  signal?: AbortSignal
-  resolve: (line?: Line) => void
-  reject: (error: unknown) => void
-}
-
-/** The limits of one request. A character takes up to three bytes. */
-const MAX_CALLS = 1000
+const ROUTE = 'GET /api/v2/tasks/connection'
+/** The limit of one message. A character takes up to three bytes. */
 const MAX_CHARACTERS = 80_000
-/** The kinds of errors with which a node refuses a whole request for one wrong call, and submits nothing. */
-const REFUSALS: ErrorKind[] = ['invalid', 'denied']
+/** An open WebSocket keeps a program from ending, so one without calls is closed after this time. */
+const IDLE_MS = 100
+
+/** The connection has ended before a call got its line. */
+class Broken extends IPFSError {}
 
 export class TaskCalls {
   readonly #api: Api
-  #queue: Call[] = []
+  #connection?: Connection
 
   constructor(api: Api) {
     this.#api = api
   }
 
-  async submit(task: NewTask, signal?: AbortSignal): Promise<Schemas['TaskReply']> {
-    const line = await this.#share(task, signal)
-    if (line?.error) throw new IPFSError(line.error.message, line.error.kind as ErrorKind)
-    if (line?.accepted) return line.accepted
-
-    const body = { ...task, direct: true }
-    return this.#api.call('POST /api/v2/tasks', { query: { transient: true }, body, signal })
+  async submit(task: NewTask, direct?: boolean, signal?: AbortSignal): Promise<Schemas['TaskReply']> {
+    const { accepted, error } = await this.#call({ submit: task, direct }, signal)
+    if (accepted) return accepted
+    throw new IPFSError(error?.message ?? 'the node has named no task', (error?.kind ?? 'bug') as ErrorKind)
   }
 
   async wait(id: string, signal?: AbortSignal): Promise<Schemas['TaskReport']> {
-    const line = await this.#share(id, signal)
+    const line = await this.#call({ follow: id }, signal).catch((error: unknown) => {
+      if (!(error instanceof Broken)) throw error
+    })
     if (line?.ended) return line.ended
 
+    // A request of its own repeats the wait, or gets the error with its status.
     await this.#api.call('GET /api/v2/tasks/wait', { query: { id, timeout: '25h' }, signal })
     return this.#api.call('GET /api/v2/tasks/status', { query: { id }, signal })
   }
 
-  async #share(task: Call['task'], signal?: AbortSignal): Promise<Line | undefined> {
+  async #call(call: object, signal?: AbortSignal): Promise<Line> {
     signal?.throwIfAborted()
-    let abort = () => {}
-    try {
-      return await new Promise((resolve, reject) => {
-        abort = () => reject(signal?.reason as Error)
-        signal?.addEventListener('abort', abort)
-        if (this.#queue.push({ task, signal, resolve, reject }) === 1) setTimeout(() => this.#flush())
-      })
-    } finally {
-      signal?.removeEventListener('abort', abort)
-    }
-  }
-
-  #flush() {
-    const calls = this.#queue.filter(({ signal }) => !signal?.aborted)
-    this.#queue = []
-
-    let group: Call[] = []
-    let characters = 0
-    for (const call of calls) {
-      const size = sizeOf(call)
-      if (group.length === MAX_CALLS || characters + size > MAX_CHARACTERS) {
-        void this.#send(group)
-        group = []
-        characters = 0
-      }
-      group.push(call)
-      characters += size
-    }
-    void this.#send(group)
-  }
-
-  async #send(group: Call[]) {
-    const submissions = group.filter(({ task }) => typeof task !== 'string')
-    const waits = group.filter(({ task }) => typeof task === 'string')
-
-    let failure: unknown = new IPFSError('the reply broke off; the task may have been accepted', 'connection')
-    try {
-      await this.#exchange(submissions, waits)
-    } catch (error) {
-      // One wrong call must not fail the others, so each sends a request of its own.
-      failure = error instanceof IPFSError && REFUSALS.includes(error.kind) ? undefined : error
-    }
-
-    for (const { resolve, reject } of submissions) {
-      if (failure) reject(failure)
-      else resolve()
-    }
-    for (const { resolve } of waits) resolve()
-  }
-
-  /** Sends one request, and answers the calls as their lines arrive. It ends when no caller waits. */
-  async #exchange(submissions: Call[], waits: Call[]) {
-    const calls = [...submissions, ...waits]
-    if (calls.length < 2) return calls[0]?.resolve()
-
-    const open = new Set(calls)
-    const abandoned = new AbortController()
-    const signals = new Set(calls.map(({ signal }) => signal))
-    const check = () => {
-      if (open.size && [...open].every(({ signal }) => signal?.aborted)) abandoned.abort()
-    }
-    for (const signal of signals) signal?.addEventListener('abort', check)
-
-    const tasks = submissions.map(({ task }) => task as NewTask)
-    const follow = waits.map(({ task }) => task as string)
-    const request = { body: { tasks, follow, direct: true }, signal: abandoned.signal }
-    try {
-      for await (const line of this.#api.lines('POST /api/v2/tasks/stream', request)) {
-        const call = calls[line.index]
-        if (!call) continue
-        call.resolve(line)
-        open.delete(call)
-        check()
-      }
-    } finally {
-      for (const signal of signals) signal?.removeEventListener('abort', check)
-    }
+    if (!this.#connection?.takesCalls) this.#connection = new Connection(this.#api)
+    return this.#connection.call(call, signal)
   }
 }
 
-/** A call that cannot be encoded goes alone, and so gets its own error. */
-function sizeOf({ task }: Call): number {
-  try {
-    return JSON.stringify(task).length
-  } catch {
-    return Infinity
+interface Waiter {
+  resolve: (line: Line) => void
+  reject: (error: unknown) => void
+}
+
+class Connection {
+  takesCalls = true
+  readonly #api: Api
+  readonly #socket: WebSocket
+  readonly #waiters = new Map<number, Waiter>()
+  /** The lines of the next messages, by the indexes of their calls. */
+  readonly #unsent = new Map<number, string>()
+  #nextIndex = 0
+  #wasOpen = false
+  #idle?: ReturnType<typeof setTimeout>
+
+  constructor(api: Api) {
+    this.#api = api
+    this.#socket = api.socket(ROUTE)
+    this.#socket.onopen = () => {
+      this.#wasOpen = true
+      this.#flush()
+    }
+    this.#socket.onmessage = ({ data }: MessageEvent<string>) => this.#receive(data)
+    this.#socket.onclose = ({ reason }) => void this.#fail(reason)
+  }
+
+  async call(call: object, signal?: AbortSignal): Promise<Line> {
+    const index = this.#nextIndex++
+    const abort = () => {
+      this.#waiters.get(index)?.reject(signal?.reason)
+      if (!this.#unsent.delete(index)) this.#queue(index, { forget: true })
+    }
+
+    try {
+      this.#queue(index, call)
+      signal?.addEventListener('abort', abort)
+      return await new Promise((resolve, reject) => this.#waiters.set(index, { resolve, reject }))
+    } finally {
+      signal?.removeEventListener('abort', abort)
+      this.#waiters.delete(index)
+      this.#closeIfIdle()
+    }
+  }
+
+  #queue(index: number, call: object) {
+    const line = JSON.stringify({ index, ...call })
+    if (line.length > MAX_CHARACTERS) throw new IPFSError('the task is too large; pass its data as content', 'invalid')
+    if (this.#unsent.set(index, line).size === 1) queueMicrotask(() => this.#flush())
+  }
+
+  #flush() {
+    if (this.#socket.readyState !== WebSocket.OPEN) return
+
+    let message = ''
+    for (const line of this.#unsent.values()) {
+      if (message.length + line.length > MAX_CHARACTERS) {
+        this.#socket.send(message)
+        message = ''
+      }
+      message += `${line}\n`
+    }
+    if (message) this.#socket.send(message)
+    this.#unsent.clear()
+  }
+
+  #receive(message: string) {
+    for (const text of message.split('\n').filter(Boolean)) {
+      const line = parseWithUserValues(text) as Line
+      this.#waiters.get(line.index)?.resolve(line)
+    }
+  }
+
+  #closeIfIdle() {
+    if (this.#waiters.size || !this.takesCalls) return
+
+    clearTimeout(this.#idle)
+    this.#idle = setTimeout(() => {
+      if (this.#waiters.size) return
+      this.takesCalls = false
+      this.#socket.close()
+    }, IDLE_MS)
+  }
+
+  async #fail(reason: string) {
+    this.takesCalls = false
+    if (!this.#waiters.size) return
+
+    const error = this.#wasOpen
+      ? new Broken(`${reason || 'the connection broke off'}; the task may have been accepted`, 'connection')
+      : await this.#refusal()
+    for (const { reject } of this.#waiters.values()) reject(error)
+  }
+
+  /** A WebSocket hides why it did not open, but a plain request to its route tells. */
+  async #refusal(): Promise<unknown> {
+    return this.#api
+      .bytes(ROUTE)
+      .next()
+      .then(
+        () => new IPFSError(`${this.#api.url} opens no WebSocket`, 'connection'),
+        (error: unknown) => error,
+      )
   }
 }

@@ -13,7 +13,10 @@ import { Daemon, killAll, scratch } from '../scripts/daemon.mjs'
 const gate = join(scratch, 'gate')
 writeFileSync(`${gate}.sh`, `until [ -e ${gate} ]; do sleep 0.05; done; cp -r input/. output`)
 
-const settings = { TASKS_PROGRAM_AUTHORS: 'self', TASKS_HANDLERS: `gate=/bin/sh ${gate}.sh` }
+const settings = {
+  TASKS_PROGRAM_AUTHORS: 'self',
+  TASKS_HANDLERS: `gate=/bin/sh ${gate}.sh,echo=/bin/cp args.json value.json`,
+}
 const daemon = await new Daemon('node', settings).start()
 const client = new IPFSClient({ apiUrl: daemon.url })
 after(killAll)
@@ -250,25 +253,37 @@ test('a cancelled task or job is no result', async () => {
   assert.equal((await failure(client.waitJob(job.id))).state, 'cancelled')
 })
 
-test('calls about tasks that overlap share a request', async (context) => {
-  const { mock } = context.mock.method(globalThis, 'fetch')
-  const paths = () => mock.calls.map(({ arguments: [url] }) => url.pathname.replace('/api/v2/', ''))
+test('calls about tasks share one connection', async (context) => {
+  const client = new IPFSClient(daemon.url)
+  const requests = context.mock.method(globalThis, 'fetch').mock
+  const sockets = context.mock.method(client.api, 'socket').mock
 
-  const lone = await client.waitTask((await client.submitTask({ kind: 'noop' })).id)
-  assert.deepEqual(paths(), ['tasks', 'tasks/wait', 'tasks/status'])
-
-  mock.resetCalls()
-  const accepted = await Promise.all(Array.from({ length: 50 }, () => client.submitTask({ kind: 'noop' })))
+  const args = Array.from({ length: 50 }, (_, number) => [number, 'x'.repeat(number * 300)])
+  const accepted = await Promise.all(args.map((args) => client.submitTask({ kind: 'echo', args })))
   const ended = await Promise.all(accepted.map(({ id }) => client.waitTask(id)))
-  assert.deepEqual(paths(), ['tasks/stream', 'tasks/stream'])
   assert.deepEqual(
-    ended.map(({ id, state }) => [id, state]),
-    accepted.map(({ id }) => [id, 'completed']),
+    ended.map(({ value }) => value),
+    args,
   )
-  assert.deepEqual(Object.keys(ended[0]), Object.keys(lone))
+  assert.deepEqual([requests.callCount(), sockets.callCount()], [0, 1])
 })
 
-test('each call that shares a request has its own error and signal', async () => {
+test('a program ends by itself after its tasks, and a long integer keeps its digits', () => {
+  const program = `
+    const client = new (require('ipfs-kit-sdk').IPFSClient)('${daemon.url}')
+    const task = { kind: 'echo', args: JSON.rawJSON('12345678901234567890') }
+    client.submitTask(task, { direct: true }).then(({ id }) => client.waitTask(id)).then(({ value }) => console.log(value))`
+  assert.equal(String(execFileSync(process.execPath, ['-e', program], { timeout: 60_000 })), '12345678901234567890\n')
+})
+
+test('a connection has the rights of its token', async () => {
+  const submit = (token) => new IPFSClient(daemon.url, { token }).submitTask({ kind: 'noop' })
+  assert.equal((await submit(await daemon.run('auth', 'create', 'app', '--scope', 'tasks'))).state, 'pending')
+  await assert.rejects(submit(await daemon.run('auth', 'create', 'viewer', '--scope', 'read')), { kind: 'denied' })
+  await assert.rejects(submit('ipka_wrong'), { kind: 'denied', status: 401 })
+})
+
+test('each call about a task has its own error and signal', async () => {
   const { id } = await client.submitTask({ kind: 'noop', params: { 'ipfs-kit.needs': 'absent' } })
   const results = async (...calls) =>
     (await Promise.allSettled(calls)).map(({ value, reason }) => value?.state ?? reason.kind ?? reason.name)
@@ -293,11 +308,14 @@ test('only an older daemon that lacks a route or a key suggests an upgrade', asy
 
   const { fetch } = globalThis
   const older = async (url, init) => {
-    const { body, status } = await fetch(url.href.replace('/stream', '/absent'), init)
+    const { body, status } = await fetch(url.href.replace('/connection', '/absent'), init)
     return new Response(body, { status })
   }
   const { mock } = context.mock.method(globalThis, 'fetch', older)
-  const submit = () => assert.rejects(client.submitTask({ kind: 'noop' }), { kind: 'not_found', message })
+  const newer = new IPFSClient(daemon.url)
+  const socket = newer.api.socket.bind(newer.api)
+  context.mock.method(newer.api, 'socket', () => socket('GET /absent'))
+  const submit = () => assert.rejects(newer.submitTask({ kind: 'noop' }), { kind: 'not_found', message })
   await Promise.all([submit(), submit()])
   assert.equal(mock.callCount(), 1)
 })

@@ -36,7 +36,7 @@ def master(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def worker(master, tmp_path_factory):
-    settings = {"IPFS_KIT_TASKS_HANDLERS": "fail=/bin/false", "IPFS_KIT_TASKS_LABELS": "gpus=2"}
+    settings = {"IPFS_KIT_TASKS_HANDLERS": "fail=/bin/false,echo=/bin/cp args.json value.json", "IPFS_KIT_TASKS_LABELS": "gpus=2"}
     with master.invite(tmp_path_factory.mktemp("worker"), **settings) as daemon:
         yield daemon
 

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import fsspec
@@ -119,6 +119,8 @@ def test_tokens_and_tls(dead, tmp_path, monkeypatch):
         token = node.cli("auth", "create", "reader", "--scope", "read")
         reader = IPFSClient([dead, node.api], token=["another", token], ca_file=crt)
         assert reader.get(cid) == b"over the socket"
+        node.cli("cluster", "init")
+        assert reader.wait_task(IPFSClient(repo=node.repo, start=False).submit_task("noop")["id"])["state"] == "completed"
         with pytest.raises(errors.DeniedError):
             reader.add(bytes(8 << 20))
         with pytest.raises(errors.DeniedError):
@@ -154,7 +156,7 @@ def test_only_safe_requests_are_repeated(client, master, dead):
         nodes = [lossy.url, master.url]
         cid = IPFSClient(nodes).add(b"sent twice")["cid"]
         with pytest.raises(errors.OfflineError, match="may have taken effect"):
-            IPFSClient(nodes).submit_task("word-count", cid)
+            IPFSClient(nodes).submit_tasks([{"kind": "word-count", "input": cid}], direct=True)
         assert len({task["id"] for task in client.tasks("all") if task["input"] == cid}) == 1
         with pytest.raises(errors.OfflineError):
             IPFSClient(nodes).add(io.BytesIO(b"read once"))
@@ -180,6 +182,21 @@ def test_a_frozen_node_is_left_before_it_gets_a_write(master, tmp_path, monkeypa
         os.waitpid(first.process.pid, os.WUNTRACED)
         assert reader.status()["id"] == master.id
         assert reader.get(writer.add(io.BytesIO(b"read once"))["cid"]) == b"read once"
+
+
+def test_a_frozen_node_is_left_before_it_gets_a_task(tmp_path, monkeypatch):
+    with Daemon(tmp_path / "master") as master, ExitStack() as members:
+        master.cli("cluster", "init")
+        first = members.enter_context(master.invite(tmp_path / "first"))
+        client = IPFSClient([first.url, master.url], timeout=3600)
+        assert client.task_status(client.submit_task("noop")["id"])["author"] == first.id
+        monkeypatch.setattr("ipfs_kit_sdk._session.SUSPECT_SECONDS", 0.001)
+        monkeypatch.setattr("ipfs_kit_sdk._session.QUICK_CONNECT_SECONDS", 2)
+        first.process.send_signal(signal.SIGSTOP)
+        os.waitpid(first.process.pid, os.WUNTRACED)
+        task = client.submit_task("noop")
+        monkeypatch.undo()
+        assert IPFSClient(master.url).task_status(task["id"])["author"] == master.id
 
 
 def test_a_node_that_is_only_slow_is_waited_for(master, dead, monkeypatch):

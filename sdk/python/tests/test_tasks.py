@@ -1,14 +1,17 @@
-"""Calls about tasks that overlap share their requests."""
+"""Calls about tasks share one connection."""
 
 import asyncio
+import os
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from rig import Relay
 
-from ipfs_kit_sdk import AsyncIPFSClient, _session, errors
+from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, _session, _tasks, errors
 
-STREAM = "POST /api/v2/tasks/stream"
+# The request that finds the node for a connection.
+OPENING = "GET /health"
 
 
 @pytest.fixture
@@ -22,6 +25,7 @@ def routes(requests_match_the_api, monkeypatch):
         return build(session, node, request, seconds)
 
     monkeypatch.setattr(_session.Session, "_build", counted)
+    monkeypatch.setattr(_tasks, "IDLE_SECONDS", 60)
     return counts
 
 
@@ -33,12 +37,18 @@ def run(master, calls):
     return asyncio.run(main())
 
 
-def test_a_lone_call_shares_nothing(client, worker, routes):
-    assert client.wait_task(client.submit_task("noop")["id"])["state"] == "completed"
-    assert STREAM not in routes
+def test_arguments_and_values_keep_their_types(client, worker, routes):
+    args = {"float": 1.0, "long": 2**70, "text": "é\u2028", "list": [None, True]}
+    for direct in (False, True):
+        task = client.wait_task(client.submit_task("echo", args=args, direct=direct)["id"])
+        assert repr(task["args"]) == repr(task["value"]) == repr(args)
+    assert routes == {OPENING: 1}
+
+    with pytest.raises(errors.InvalidError, match="16 KiB"):
+        client.submit_task("echo", args="x" * 20_000)
 
 
-def test_coroutines_share_requests_and_get_what_a_lone_call_gets(master, worker, routes):
+def test_coroutines_share_the_connection(master, worker, routes):
     async def calls(client):
         accepted = await asyncio.gather(*(client.submit_task("noop", params={"n": n}) for n in range(100)))
         return accepted, await asyncio.gather(*(client.wait_task(task["id"]) for task in accepted))
@@ -46,11 +56,10 @@ def test_coroutines_share_requests_and_get_what_a_lone_call_gets(master, worker,
     accepted, ended = run(master, calls)
     assert len({task["id"] for task in accepted}) == 100
     assert [(task["id"], task["state"]) for task in ended] == [(task["id"], "completed") for task in accepted]
-    assert (accepted[0].keys(), ended[0].keys()) == (accepted[1].keys(), ended[1].keys())
-    assert routes[STREAM] == 2 and routes.total() == 5
+    assert routes == {OPENING: 1}
 
 
-def test_threads_share_requests(client, worker, routes):
+def test_threads_share_the_connection(client, worker, routes):
     blocked = client.submit_task("noop", needs="absent-label")["id"]
     with ThreadPoolExecutor(17) as pool:
         waiting = pool.submit(client.wait_task, blocked)
@@ -59,7 +68,7 @@ def test_threads_share_requests(client, worker, routes):
         client.cancel_task(blocked)
         assert waiting.exception().reply["state"] == "cancelled"
 
-    assert len({task["id"] for task in ended}) == 48 and routes[STREAM]
+    assert len({task["id"] for task in ended}) == 48 and routes[OPENING] == 1
 
 
 def test_each_call_has_its_own_error_and_time_limit(master, worker):
@@ -82,27 +91,53 @@ def test_each_call_has_its_own_error_and_time_limit(master, worker):
     assert kinds == [dict, errors.InvalidError, errors.InvalidError, errors.TimedOutError, dict, dict, errors.InvalidError, dict]
 
 
-def test_calls_beyond_the_size_of_a_request_are_divided(master, worker, routes):
+def test_calls_beyond_the_size_of_a_message_are_divided(master, worker, routes):
     async def calls(client):
         return await asyncio.gather(*(client.submit_task("noop", params={"text": "x" * 7_000}) for _ in range(60)))
 
     assert len({task["id"] for task in run(master, calls)}) == 60
-    assert routes[STREAM] == 3 and routes.total() == 4
+    assert routes == {OPENING: 1}
 
 
-def test_shared_calls_fail_at_a_daemon_without_the_route(master, worker, routes, monkeypatch):
-    build = _session.Session._build
+def test_a_broken_connection_repeats_waits_and_no_submission(client, master, worker, routes):
+    with Relay(master) as lossy, IPFSClient([lossy.url, master.url]) as relayed, ThreadPoolExecutor(1) as pool:
+        blocked = relayed.submit_task("noop", needs="absent-label")["id"]
+        waiting = pool.submit(relayed.wait_task, blocked)
 
-    def misdirected(session, node, request, seconds):
-        built = build(session, node, request, seconds)
-        built.url = built.url.copy_with(raw_path=built.url.raw_path.replace(b"/stream", b"/absent"))
-        return built
+        lossy.budget = lossy.moved
+        with pytest.raises(errors.OfflineError, match="may have been accepted"):
+            relayed.submit_task("noop", args="sent once")
+        assert len({task["id"] for task in client.tasks("all") if task["args"] == "sent once"}) == 1
 
-    monkeypatch.setattr(_session.Session, "_build", misdirected)
-    lone, *shared = run(master, lambda client: asyncio.gather(*map(client.submit_task, ["noop"] * 3), return_exceptions=True))
+        client.cancel_task(blocked)
+        assert waiting.exception().reply["state"] == "cancelled"
+        assert relayed.submit_task("noop")["id"]
 
-    assert lone["id"] and routes == {"POST /api/v2/tasks": 1, STREAM: 1}
-    assert [type(error) for error in shared] == [errors.NotFoundError] * 2
+
+def test_an_idle_connection_is_replaced(client, worker, routes, monkeypatch):
+    monkeypatch.setattr(_tasks, "IDLE_SECONDS", 0.001)
+    for _ in range(20):
+        assert client.wait_task(client.submit_task("noop")["id"])["state"] == "completed"
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_has_a_connection_of_its_own(client, worker, routes):
+    before = client.submit_task("noop")["id"]
+    if (child := os.fork()) == 0:
+        try:
+            client.wait_task(client.submit_task("noop")["id"])
+            client.close()
+            os._exit(0)
+        finally:
+            os._exit(1)
+
+    assert os.waitpid(child, 0)[1] == 0
+    assert client.wait_task(before)["state"] == "completed" and routes == {OPENING: 1}
+
+
+def test_a_wrong_token_is_named(master):
+    with pytest.raises(errors.DeniedError, match="token is wrong"):
+        IPFSClient(master.url, token="ipka_" + "0" * 48).submit_task("noop")
 
 
 def test_only_an_older_daemon_suggests_an_upgrade(client, monkeypatch):

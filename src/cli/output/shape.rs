@@ -15,7 +15,13 @@ const MAX_COLUMN_WIDTH: usize = 200;
 
 /// A value as YAML.
 pub(crate) fn yaml(value: &dyn Serialize) -> String {
-    serde_saphyr::to_string(&value).expect("plain data becomes YAML")
+    // By way of JSON, since a task's values are text that only its serializer embeds. A CBOR value
+    // keeps the order of keys. JSON that nests too deeply for it is YAML too.
+    let json = serde_json::to_string(value).expect("plain data becomes JSON");
+    match serde_json::from_str::<ciborium::Value>(&json) {
+        Ok(value) => serde_saphyr::to_string(&value).expect("plain data becomes YAML"),
+        Err(_) => json + "\n",
+    }
 }
 
 /// One item of a list below a key, as YAML.

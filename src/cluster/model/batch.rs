@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use ipfs_kit_base::{Keypair, PeerId, Role};
 
 use super::{
-    Certificate, ClusterId, Receipt, ReceiptBody, SpecError, TaskId, TaskSpec,
+    Certificate, ClusterId, Receipt, ReceiptBody, SpecError, TaskId, TaskSpec, TaskValue,
     cert::{message, signed_by},
     receipt,
 };
@@ -62,10 +62,10 @@ impl Item for ReceiptBody {
 
     fn max_bytes(&self) -> usize {
         match self {
-            ReceiptBody::Outcome {
-                error: Some(error), ..
-            } => ITEM_BYTES + error.len(),
-            _ => ITEM_BYTES,
+            ReceiptBody::Outcome { error, value, .. } => {
+                ITEM_BYTES + error.as_ref().map_or(0, String::len) + TaskValue::bytes_of(value)
+            }
+            ReceiptBody::Accepted { .. } => ITEM_BYTES,
         }
     }
 }

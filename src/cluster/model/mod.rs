@@ -32,6 +32,7 @@ pub mod task;
 pub mod timing;
 pub mod token;
 mod upgrade;
+pub mod value;
 pub mod view;
 
 pub use cert::{Certificate, ClusterKey, Subject};
@@ -47,6 +48,7 @@ pub use receipt::{Receipt, ReceiptBody};
 pub use spec::{SignedSpec, TaskSpec};
 pub use task::{Fence, Outcome, TaskRecord, TaskState};
 pub use token::Token;
+pub use value::{TaskValue, ValueError};
 
 /// Decodes a value, and checks that encoding and decoding it again gives the same value.
 #[cfg(any(fuzzing, test))]

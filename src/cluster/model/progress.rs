@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use ipfs_kit_base::{Cid, NodeId, PeerId};
 
-use super::{Fence, TaskId, TaskRecord, TaskSpec, TaskState};
+use super::{Fence, TaskId, TaskRecord, TaskSpec, TaskState, TaskValue};
 
 /// A log index and the time of its entry.
 type LogPosition = (u64, u64);
@@ -16,7 +16,14 @@ type Ending = (Option<Cid>, u64, Option<String>);
 /// A [`TaskRecord`] without id and spec. It is encoded as arrays, since the names would be most of
 /// its bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Progress(TaskState, LogPosition, LogPosition, Attempt, Ending);
+pub struct Progress(
+    TaskState,
+    LogPosition,
+    LogPosition,
+    Attempt,
+    Ending,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<TaskValue>,
+);
 
 impl TaskRecord {
     /// The record of a task that the log entry at `index` has just accepted.
@@ -29,6 +36,7 @@ impl TaskRecord {
             accepted,
             attempt,
             (None, 0, None),
+            None,
         )
         .into_record(id, spec)
     }
@@ -49,6 +57,7 @@ impl Progress {
                 record.not_before_ms,
             ),
             (record.result, record.result_bytes, record.error.clone()),
+            record.value.clone(),
         )
     }
 
@@ -59,6 +68,7 @@ impl Progress {
             (changed_index, changed_ms),
             attempt,
             ending,
+            value,
         ) = self;
         let (attempts, fence, node, worker, not_before_ms) = attempt;
         let (result, result_bytes, error) = ending;
@@ -76,6 +86,7 @@ impl Progress {
             not_before_ms,
             result,
             result_bytes,
+            value,
             error,
             changed_index,
             changed_ms,

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use ipfs_kit_base::{Cid, Keypair, PeerId, Role};
 
 use super::{
-    Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState, batch::signed_or_proven,
-    cert::message,
+    Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState, TaskValue,
+    batch::signed_or_proven, cert::message,
 };
 
 pub(super) const TAG: &[u8] = b"ipfs-kit task receipt v1\0";
@@ -38,6 +38,9 @@ pub enum ReceiptBody {
         error: Option<String>,
         /// The log index.
         log_index: u64,
+        /// What the task has returned.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        value: Option<TaskValue>,
     },
 }
 
@@ -59,6 +62,7 @@ impl ReceiptBody {
                 worker: record.worker,
                 error: record.error.clone(),
                 log_index: record.changed_index,
+                value: record.value.clone(),
             }
         } else {
             ReceiptBody::accepted(record)
@@ -146,6 +150,7 @@ mod tests {
             worker: Some(key.public().to_peer_id()),
             error: None,
             log_index: 12,
+            value: None,
         };
         (cluster, body.sign(certificate, &key).unwrap())
     }
@@ -177,6 +182,7 @@ mod tests {
             worker,
             error,
             log_index,
+            ..
         } = good.body.clone()
         else {
             unreachable!()
@@ -189,6 +195,7 @@ mod tests {
                 worker,
                 error,
                 log_index,
+                value: None,
             };
             Receipt {
                 body,
@@ -196,7 +203,12 @@ mod tests {
             }
         };
 
+        let mut with_value = good.clone();
+        if let ReceiptBody::Outcome { value, .. } = &mut with_value.body {
+            *value = "1".parse().ok();
+        }
         let bad = [
+            with_value,
             make(
                 TaskId([5; 32]),
                 state,

@@ -8,7 +8,8 @@ use sha2::{Digest, Sha256};
 use ipfs_kit_base::{Cid, Keypair, PeerId, Role, id_text};
 
 use super::{
-    Certificate, ClusterId, Needs, SpecError, TaskId, batch::signed_or_proven, cert::message,
+    Certificate, ClusterId, Needs, SpecError, TaskId, TaskValue, batch::signed_or_proven,
+    cert::message, value::MAX_VALUE_BYTES,
 };
 
 const TAG: &[u8] = b"ipfs-kit task spec v1\0";
@@ -26,8 +27,11 @@ pub(crate) const MAX_SPEC_BYTES: usize = 32 * 1024;
 pub const MAX_KIND_BYTES: usize = 64;
 /// The most parameters a spec may carry.
 pub(crate) const MAX_PARAMS: usize = 32;
-/// All parameters' names and values together, in bytes.
+/// All parameters' names and values together, apart from the value of [`ARGS`], in bytes.
 pub(crate) const MAX_PARAM_BYTES: usize = 8 * 1024;
+
+/// The parameter that has a task's arguments, as the text of a [`TaskValue`].
+pub const ARGS: &str = "ipfs-kit.args";
 
 /// The parameter that names a CID whose holders should run the task, if that is not the input
 /// itself.
@@ -63,7 +67,7 @@ pub struct TaskSpec {
     pub kind: String,
     /// The content to work on.
     pub input: Option<Cid>,
-    /// Parameters of the kind; at most 32, 8 KiB in all.
+    /// Parameters of the kind; at most 32, 8 KiB in all. The arguments come on top.
     pub params: BTreeMap<String, String>,
     /// The deadline for acceptance and completion, in milliseconds since 1970; at most 24 hours
     /// ahead.
@@ -76,6 +80,11 @@ impl TaskSpec {
     /// The task's id.
     pub fn id(&self) -> TaskId {
         TaskId(Sha256::digest(message(TAG, self)).into())
+    }
+
+    /// The task's arguments.
+    pub fn args(&self) -> Option<TaskValue> {
+        self.params.get(ARGS)?.parse().ok()
     }
 
     /// The content whose holders should run the task: the parameter [`NEAR`], or else the input.
@@ -109,6 +118,12 @@ impl TaskSpec {
 
     /// Checks the limits that need no key and no clock.
     pub fn check_shape(&self) -> Result<(), SpecError> {
+        if let Some(Err(why)) = self.params.get(ARGS).map(|json| json.parse::<TaskValue>()) {
+            return Err(SpecError::Malformed {
+                why: format!("invalid args: {why}"),
+            });
+        }
+
         self.check_sizes()?;
         Needs::of(&self.params)
             .map(drop)
@@ -117,8 +132,8 @@ impl TaskSpec {
             })
     }
 
-    /// The checks of the state machine. Masters of all versions must agree on them, so they never
-    /// change.
+    /// The checks of the state machine. Masters of all versions must agree on them, so a limit
+    /// grows only with the feature level.
     pub fn check_sizes(&self) -> Result<(), SpecError> {
         let malformed = |why: String| Err(SpecError::Malformed { why });
         let kind_char =
@@ -140,7 +155,8 @@ impl TaskSpec {
             ));
         }
 
-        let bytes = self.param_bytes();
+        let args_bytes = self.params.get(ARGS).map_or(0, String::len);
+        let bytes = self.param_bytes() - args_bytes.min(MAX_VALUE_BYTES);
         if bytes > MAX_PARAM_BYTES {
             return malformed(format!(
                 "{bytes} bytes of parameters, at most {MAX_PARAM_BYTES} are allowed"
@@ -221,6 +237,11 @@ impl SignedSpec {
         }
         Ok(spec.id())
     }
+}
+
+/// The parameter for a task's arguments.
+pub fn args_param(args: TaskValue) -> (String, String) {
+    (ARGS.into(), args.as_str().into())
 }
 
 /// Fails with the reason if an author of this role may not submit tasks of this kind.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use ipfs_kit_base::{Cid, NodeId, PeerId};
 
-use super::{TaskId, TaskSpec};
+use super::{TaskId, TaskSpec, TaskValue};
 
 /// A task's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -97,6 +97,9 @@ pub enum Outcome {
         result: Option<Cid>,
         /// The output's size.
         bytes: u64,
+        /// What the task returns, beside its output or in place of one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        value: Option<TaskValue>,
     },
     /// The attempt failed.
     Failure {
@@ -152,6 +155,9 @@ pub struct TaskRecord {
     pub result: Option<Cid>,
     /// The result's size in bytes.
     pub result_bytes: u64,
+    /// What the task has returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<TaskValue>,
     /// The last error.
     pub error: Option<String>,
     /// The log index of the record's last change.

@@ -348,6 +348,7 @@ async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
     let outcome = Outcome::Success {
         result: Some(unavailable(0)),
         bytes: 0,
+        value: None,
     };
     let seq = outbox
         .put(PendingOutcome::new(

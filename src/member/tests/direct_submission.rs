@@ -169,6 +169,7 @@ async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
     let output = Outcome::Success {
         result: Some("bafkqaaa".parse().unwrap()),
         bytes: 0,
+        value: None,
     };
     let mut outbox = Outbox::open(worker.repo.state().clone()).unwrap();
     let seq = outbox

@@ -323,6 +323,7 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
     let outcome = Outcome::Success {
         result: None,
         bytes: 0,
+        value: None,
     };
     frame::write(
         &mut stream,

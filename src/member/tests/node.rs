@@ -120,7 +120,11 @@ impl DataPlane for CountingDataPlane {
         let mut gate = self.gate.subscribe();
         Box::pin(async move {
             let _ = gate.wait_for(|open| *open).await;
-            Outcome::Success { result, bytes: 0 }
+            Outcome::Success {
+                result,
+                bytes: 0,
+                value: None,
+            }
         })
     }
 

@@ -19,6 +19,7 @@ async fn all_old_outputs_are_released_after_one_heartbeat() {
         let outcome = Outcome::Success {
             result: Some(unavailable(0)),
             bytes: 0,
+            value: None,
         };
         let seq = outbox
             .put(PendingOutcome::new(task, fence, outcome, 0))

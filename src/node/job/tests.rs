@@ -532,6 +532,7 @@ impl TaskHandler for ByName {
             Ok(TaskResult {
                 cid: Some(cid),
                 bytes: 0,
+                value: None,
             })
         })
     }

@@ -96,7 +96,7 @@ impl Leader {
     }
 
     fn task_records(&self) -> u64 {
-        self.raft.state().meta().map_or(0, |meta| meta.tasks)
+        self.raft.state().history_size().unwrap_or(0)
     }
 
     /// The alert of a history that is so full that tasks are refused.

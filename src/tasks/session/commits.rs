@@ -8,12 +8,12 @@ use ipfs_kit_base::{
 };
 use ipfs_kit_cluster::{
     link::session::{MAX_RUNNING, Verdict},
-    model::{ClusterError, Fence, Outcome, TaskId, batch},
+    model::{ClusterError, Fence, Outcome, TaskId, TaskValue, batch},
     raft::{ProposeError, Raft},
     state::{Command, Reply, TaskCommand},
 };
 
-/// An upper bound of the size of a command, without the message of a failure.
+/// An upper bound of the size of a command, without a value or the message of a failure.
 const COMMAND_BYTES: usize = 400;
 
 /// An outcome as a worker has sent it.
@@ -27,7 +27,7 @@ pub(super) struct Report {
 impl Report {
     fn max_bytes(&self) -> usize {
         match &self.outcome {
-            Outcome::Success { .. } => COMMAND_BYTES,
+            Outcome::Success { value, .. } => COMMAND_BYTES + TaskValue::bytes_of(value),
             Outcome::Failure { message, .. } => COMMAND_BYTES + message.len(),
         }
     }

@@ -20,7 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use ipfs_kit_base::{HasKind, cbor};
 use ipfs_kit_cluster::{
-    model::{ClusterError, Fence, Outcome, TaskId, task::MAX_MESSAGE_BYTES},
+    model::{
+        ClusterError, Fence, Outcome, TaskId, task::MAX_MESSAGE_BYTES, value::MAX_VALUE_BYTES,
+    },
     state::TASK_KEPT_MS,
 };
 use ipfs_kit_store::{Batch, Durability, Kv, StoreError};
@@ -29,7 +31,7 @@ use ipfs_kit_store::{Batch, Durability, Kv, StoreError};
 const PENDING_TABLE: &str = "cluster_outbox";
 /// Accepted outcomes with an output, by the time at which they are sent again.
 const ACCEPTED_TABLE: &str = "cluster_accepted";
-const MAX_ROW_BYTES: usize = 16 * 1024;
+const MAX_ROW_BYTES: usize = MAX_VALUE_BYTES + 16 * 1024;
 /// The maximum number of pending outcomes; at this number the worker takes no new tasks.
 pub(crate) const MAX_WAITING: usize = 1_024;
 /// Accepted outcomes sent again at once: a quarter of those that a leader takes before it stops
@@ -499,10 +501,12 @@ mod tests {
         let output = Outcome::Success {
             result: Some(cid),
             bytes: 0,
+            value: None,
         };
         let bare = Outcome::Success {
             result: None,
             bytes: 0,
+            value: None,
         };
         let failure = Outcome::Failure {
             message: "no".into(),
@@ -541,6 +545,7 @@ mod tests {
             Outcome::Success {
                 result: Some(cid),
                 bytes: 0,
+                value: None,
             },
         );
         let due = entry.known_ms + 1;

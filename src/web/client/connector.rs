@@ -61,6 +61,7 @@ impl Connector {
     pub(super) fn new(options: ClientOptions) -> Result<Connector, WebError> {
         let tls = trust::config(options.ca_file.as_deref())?;
         let timeout = options.connect_timeout;
+        let is_for_upgrades = options.is_for_upgrades;
 
         let dialer = Arc::new(Dialer {
             https_proxy: EnvironmentProxy::read().filter(|_| options.uses_https_proxy),
@@ -72,11 +73,12 @@ impl Connector {
         let https = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http()
-            .enable_all_versions();
-        Ok(Connector {
-            https: https.wrap_connector(plain),
-            timeout,
-        })
+            .enable_http1();
+        let https = match is_for_upgrades {
+            true => https.wrap_connector(plain),
+            false => https.enable_http2().wrap_connector(plain),
+        };
+        Ok(Connector { https, timeout })
     }
 }
 

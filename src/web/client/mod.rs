@@ -50,6 +50,8 @@ pub struct ClientOptions {
     /// Ends a TCP connection whose other end acknowledges nothing for this long. It also ends one
     /// whose server pauses in reading a large request, so it is not for uploads.
     pub dead_after: Option<Duration>,
+    /// Speaks only HTTP/1, whose connections can become WebSockets.
+    pub is_for_upgrades: bool,
 }
 
 impl Default for ClientOptions {
@@ -62,6 +64,7 @@ impl Default for ClientOptions {
             uses_https_proxy: false,
             connect_timeout: Duration::from_secs(5),
             dead_after: None,
+            is_for_upgrades: false,
         }
     }
 }

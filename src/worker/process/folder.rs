@@ -47,7 +47,8 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Creates the folder with `params.json` and empty `output` and `tmp` folders.
+    /// Creates the folder with `params.json`, `args.json` if there are arguments, and empty
+    /// `output` and `tmp` folders.
     pub(super) async fn create(context: &TaskContext) -> Result<Self, WorkError> {
         let scratch = context
             .content
@@ -66,10 +67,14 @@ impl Folder {
 
         let params = serde_json::to_vec(&context.params)
             .map_err(|error| WorkError::failed(error.to_string()))?;
+        let args = context.args.clone();
         folder
             .blocking(move |path| {
                 for part in ["output", "tmp"] {
                     fs::create_dir_all(path.join(part))?;
+                }
+                if let Some(args) = args {
+                    fs::write(path.join("args.json"), args.as_str())?;
                 }
                 fs::write(path.join("params.json"), params)
             })
@@ -173,7 +178,7 @@ impl Folder {
         self.lent.store(lent, Ordering::Relaxed);
     }
 
-    async fn blocking<T: Send + 'static>(
+    pub(super) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, WorkError> {

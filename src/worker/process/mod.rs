@@ -1,9 +1,9 @@
 //! Runs tasks as external programs, with one supervised process for each attempt.
 //!
 //! The program starts in a folder of its own among the repo's temporary files, which contains
-//! `input` (read-only), `params.json` (the parameters), `output` (becomes the result) and `tmp`. It
-//! runs under a [supervisor], which reports once all of the attempt's processes have ended, and
-//! under a [launcher] if it has a [sandbox].
+//! `input` (read-only), `params.json`, `args.json`, `output` (becomes the result) and `tmp`, and in
+//! which it may leave `value.json`. It runs under a [supervisor], which reports once all of the
+//! attempt's processes have ended, and under a [launcher] if it has a [sandbox].
 
 mod cache;
 mod denial;
@@ -19,6 +19,7 @@ mod running;
 mod sandbox;
 mod supervisor;
 mod usage;
+mod value;
 mod verdict;
 mod version;
 
@@ -391,6 +392,7 @@ async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult
     Ok(TaskResult {
         cid: Some(added.cid),
         bytes: added.size,
+        value: None,
     })
 }
 

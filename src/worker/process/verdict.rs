@@ -8,6 +8,7 @@ use super::{
     folder::{Folder, Output},
     size,
     supervisor::{End, Verdict},
+    value,
 };
 use crate::{TaskContext, TaskResult, WorkError, plain_text};
 
@@ -92,7 +93,18 @@ impl ProcessHandler {
             End::Exited(0) if survivor.is_some() => {
                 failed(false, format!("{program} exited{detail}"))
             }
-            End::Exited(0) => self.collect_output(&program, folder, context).await,
+            // A job has no use for values.
+            End::Exited(0) if context.in_job => {
+                self.collect_output(&program, folder, context).await
+            }
+            End::Exited(0) => {
+                let value = folder.blocking(|path| Ok(value::read(path))).await?;
+                let value = value.map_err(|why| {
+                    WorkError::failed(format!("{program} left an invalid {}: {why}", value::FILE))
+                })?;
+                let output = self.collect_output(&program, folder, context).await?;
+                Ok(TaskResult { value, ..output })
+            }
             End::Exited(code) => {
                 let signal = signal_name(code - SHELL_SIGNAL_BASE);
                 let message = format!("{program} ended with exit status {code}{signal}{detail}");

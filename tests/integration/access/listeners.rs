@@ -76,6 +76,11 @@ async fn clients_verify_the_certificate_and_send_their_token() {
         .unwrap()
             == text
     );
+
+    // Its WebSocket cannot use HTTP/2, which the other requests have chosen.
+    let kit = |line| remote(&url, &admin, &format!("--api-ca-file {certificate} {line}")).unwrap();
+    kit("cluster init");
+    assert!(kit("task submit noop --wait").contains("completed"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Batches of tasks over HTTP and the command line; `wire` has those of a libp2p client.
 
+mod connection;
 mod stream;
 mod wire;
 

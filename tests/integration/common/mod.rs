@@ -16,6 +16,7 @@ mod network;
 mod requests;
 mod skip;
 mod wait;
+pub mod websocket;
 
 pub use self::{
     cluster::*, command::*, commands::*, daemon::*, data::*, network::*, requests::*, skip::*,

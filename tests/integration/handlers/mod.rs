@@ -8,6 +8,7 @@ mod sandbox;
 mod scheduling;
 mod supervisors;
 mod tables;
+mod values;
 
 use std::{fs, path::PathBuf};
 

@@ -130,6 +130,7 @@ class AsyncIPFSClient(Base, MapCalls):
 
     async def close(self) -> None:
         """Closes the connections."""
+        await TaskCalls.of(self._session).close()
         await self._session.io.close()
 
     async def status(self) -> Json:
@@ -329,14 +330,19 @@ class AsyncIPFSClient(Base, MapCalls):
         input: str | None = None,
         *,
         params: Mapping[str, object] | None = None,
+        args: object = None,
         needs: Sequence[str] = (),
         priority: int = 0,
+        direct: bool = False,
     ) -> Json:
-        """Returns the task, with its `id`, once a master has accepted it."""
-        task = {"kind": kind, "input": input, "params": task_params(params, needs), "priority": priority}
-        return await TaskCalls.of(self._session).submit(task)
+        """Returns the task, with its `id`, once a master has accepted it.
 
-    async def submit_tasks(self, tasks: Sequence[Mapping[str, Any]]) -> list[Json]:
+        `args` is any JSON value of up to 16 KiB. With `direct`, the node sends the task to a master instead of publishing it.
+        """
+        task = {"kind": kind, "input": input, "params": task_params(params, needs), "args": args, "priority": priority}
+        return await TaskCalls.of(self._session).submit(task, direct)
+
+    async def submit_tasks(self, tasks: Sequence[Mapping[str, Any]], *, direct: bool = False) -> list[Json]:
         """Submits up to 1,000 tasks, each with the arguments of `submit_task` as keys, and returns them in order.
 
         Unless all are accepted it raises `TaskError`, whose `reply["tasks"]` also has those that were.
@@ -345,7 +351,7 @@ class AsyncIPFSClient(Base, MapCalls):
         for order in orders:
             order["params"] = task_params(order.get("params"), order.pop("needs", ()))
 
-        body = {"tasks": orders, "direct": True, "timeout_ms": round(self._session.timeout * 1000)}
+        body = {"tasks": orders, "direct": direct, "timeout_ms": round(self._session.timeout * 1000)}
         reply = await self._session.call(Request("POST /api/v2/tasks/batch", body=body))
         if failed := [task for task in reply["tasks"] if task["error_kind"]]:
             raise TaskError(f"{len(failed)} of {len(orders)} tasks were not accepted, the first with: {failed[0]['error']}", reply)
@@ -356,7 +362,7 @@ class AsyncIPFSClient(Base, MapCalls):
         return await self._session.call(Request("GET /api/v2/tasks/status", {"id": id}))
 
     async def wait_task(self, id: str, *, timeout: float = 86_400) -> Json:
-        """The completed task, with the CID `result`. Any other end raises `TaskError`."""
+        """The completed task, with its `value` and the CID `result`. Any other end raises `TaskError`."""
         task = await TaskCalls.of(self._session).wait(id, timeout)
         if task["state"] != "completed":
             raise TaskError(f"task {id} did not complete: {task['error'] or task['state']}", task)

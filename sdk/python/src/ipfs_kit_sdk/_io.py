@@ -15,6 +15,7 @@ from typing import Any, cast
 import httpx
 
 from ._address import Address
+from ._sockets import AsyncSocket, BlockingSocket
 
 
 def finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
@@ -23,6 +24,15 @@ def finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
     except StopIteration as stop:
         return cast(T, stop.value)
     raise RuntimeError("a blocking call was suspended")
+
+
+def _tls(node: Address, ca_file: str | None) -> ssl.SSLContext:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if node.url.startswith("https:"):
+        tls.load_default_certs()
+        if ca_file:
+            tls.load_verify_locations(ca_file)
+    return tls
 
 
 class Pools[T]:
@@ -35,12 +45,7 @@ class Pools[T]:
     def get(self, node: Address) -> T:
         pools = self._pools.setdefault(os.getpid(), {})
         if node not in pools:
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            if node.url.startswith("https:"):
-                tls.load_default_certs()
-                if self._ca_file:
-                    tls.load_verify_locations(self._ca_file)
-            pools.setdefault(node, self._transport(uds=node.socket, verify=tls))
+            pools.setdefault(node, self._transport(uds=node.socket, verify=_tls(node, self._ca_file)))
         return pools[node]
 
     def take(self) -> list[T]:
@@ -54,6 +59,9 @@ class BlockingIO:
 
     async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
         return self._pools.get(node).handle_request(request)
+
+    async def open_socket(self, node: Address, path: str, headers: dict[str, str], seconds: float) -> BlockingSocket:
+        return BlockingSocket(node, path, headers, _tls(node, self.ca_file), seconds)
 
     def upload(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         return pieces
@@ -90,6 +98,9 @@ class AsyncIO:
 
     async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
         return await self._pools.get(node).handle_async_request(request)
+
+    async def open_socket(self, node: Address, path: str, headers: dict[str, str], seconds: float) -> AsyncSocket:
+        return await AsyncSocket.open(node, path, headers, _tls(node, self.ca_file), seconds)
 
     async def upload(self, pieces: Iterator[bytes]) -> AsyncGenerator[bytes]:
         while (piece := await self.offload(lambda: next(pieces, None))) is not None:

@@ -10,12 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import httpx
+from websockets import InvalidStatus, WebSocketException
 
 from . import _trailers, errors
 from ._address import Address
 from ._form import Form
 from ._io import AsyncIO, BlockingIO
 from ._metrics import Metrics
+from ._sockets import Socket
 
 if TYPE_CHECKING:
     from ._tasks import TaskCalls
@@ -101,10 +103,29 @@ class Session:
         reply = decode(body or b"{}")
         return reply if isinstance(reply, dict) else {"items": reply}
 
-    async def command_variables(self) -> dict[str, str]:
-        """The environment with which the command line reaches a node of this session that answers."""
+    async def open_socket(self, path: str) -> Socket:
+        """A WebSocket to a node that answers."""
+        node = await self._live_node()
+        try:
+            return await self.io.open_socket(node, path, self._authorization(node), CONNECT_SECONDS)
+        except InvalidStatus as refused:
+            raise _refusal(refused.response.status_code, refused.response.headers, bytes(refused.response.body)) from None
+        except (OSError, WebSocketException) as error:
+            raise errors.OfflineError(f"cannot connect to {node}: {error}") from None
+
+    async def seems_frozen(self, socket: Socket, silent_seconds: float) -> bool:
+        """Whether another node should take over from that of a WebSocket."""
+        has_others = isinstance(self._nodes, list) and len(self._nodes) > 1
+        return has_others and silent_seconds > SUSPECT_SECONDS and not await socket.answers_within(QUICK_CONNECT_SECONDS)
+
+    async def _live_node(self) -> Address:
         await self.call(Request("GET /health"))
         node, *_ = await self._candidates(Request("GET /health"), again=False)
+        return node
+
+    async def command_variables(self) -> dict[str, str]:
+        """The environment with which the command line reaches a node of this session that answers."""
+        node = await self._live_node()
         return {
             "IPFS_KIT_API_URL": _api_url(node),
             "IPFS_KIT_API_TOKEN": self._token(node),
@@ -236,13 +257,16 @@ class Session:
     def _token(self, node: Address) -> str:
         return self._tokens if isinstance(self._tokens, str) else self._tokens[node]
 
+    def _authorization(self, node: Address) -> dict[str, str]:
+        token = self._token(node)
+        return {"Authorization": f"Bearer {token}"} if token else {}
+
     def _build(self, node: Address, request: Request, connect_seconds: float) -> httpx.Request:
         method, path = request.route.split()
         query = {name: value for name, value in request.query.items() if value is not None}
         if path.startswith("/api/v0/"):
             query["block-timeout"] = duration(self.timeout)
-        token = self._token(node)
-        headers = _trailers.REQUEST_HEADERS | ({"Authorization": f"Bearer {token}"} if token else {})
+        headers = _trailers.REQUEST_HEADERS | self._authorization(node)
         silence = None if request.unlimited else self.timeout + GRACE_SECONDS
         return httpx.Request(
             method,

@@ -1,36 +1,96 @@
-"""Submits tasks and waits for them. Calls that overlap share one request, whose reply has a line for each."""
+"""Submits tasks and waits for them, over one WebSocket. Calls that overlap share its messages."""
 
+import itertools
 import json
 import os
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import Future, InvalidStateError
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
+
+from websockets import WebSocketException
 
 from . import errors
 from ._session import GRACE_SECONDS, KINDS, Json, Request, Session, decode, duration
+from ._sockets import Socket
 
-# The limits of one request.
-MAX_CALLS = 1_000
+# The limit of one message. Its JSON is ASCII.
 MAX_BYTES = 192 << 10
+# A connection that has had no call for so long is closed.
+IDLE_SECONDS = 2
 
 
 @dataclass
 class Call:
-    """A task to submit, or the ID of one to wait for. The answer `None` tells the caller to send a request of its own."""
+    index: int
+    line: str
+    answer: Future[Json] = field(default_factory=Future)
 
-    task: Json | str
-    size: int
-    answer: Future[Json | None] = field(default_factory=Future)
-
-    def settle(self, answer: Json | errors.IPFSError | None) -> None:
+    def settle(self, answer: Json | errors.IPFSError) -> None:
         # The caller may have given up.
         with suppress(InvalidStateError):
             if isinstance(answer, errors.IPFSError):
-                self.answer.set_exception(answer)
+                self.answer.set_exception(type(answer)(*answer.args))
             else:
                 self.answer.set_result(answer)
+
+
+class Connection:
+    """A WebSocket, and the calls that were sent over it."""
+
+    def __init__(self, socket: Socket) -> None:
+        self.socket = socket
+        self.heard_at = time.monotonic()
+        self._lock = threading.Lock()
+        self._is_open = True
+        self._calls: dict[int, Call] = {}
+
+    def adopt(self, calls: list[Call]) -> bool:
+        """Takes calls that are about to be sent, unless it has ended."""
+        with self._lock:
+            if self._is_open:
+                self._calls.update((call.index, call) for call in calls)
+            return self._is_open
+
+    async def read(self) -> None:
+        """Answers the calls until the connection ends or is idle."""
+        cause = "the client was closed"
+        try:
+            while await self._read_message():
+                pass
+        except (OSError, WebSocketException) as error:
+            cause = str(error)
+        finally:
+            await self.end(cause)
+
+    async def end(self, cause: str) -> None:
+        with self._lock:
+            self._is_open = False
+            calls, self._calls = self._calls, {}
+        for call in calls.values():
+            call.settle(errors.OfflineError(f"the connection broke off ({cause}); the task may have been accepted"))
+        await self.socket.close()
+
+    async def _read_message(self) -> bool:
+        """False if the connection is idle, and so takes no further call."""
+        try:
+            message = await self.socket.receive(IDLE_SECONDS)
+        except TimeoutError:
+            with self._lock:
+                self._is_open = self._is_open and bool(self._calls)
+                return self._is_open
+
+        self.heard_at = time.monotonic()
+        for line in map(decode, message.splitlines()):
+            if call := self.drop(line["index"]):
+                call.settle(line)
+        return True
+
+    def drop(self, index: int) -> Call | None:
+        with self._lock:
+            return self._calls.pop(index, None)
 
 
 class TaskCalls:
@@ -38,9 +98,12 @@ class TaskCalls:
 
     def __init__(self, session: Session) -> None:
         self._session = session
+        self._indexes = itertools.count()
         self._lock = threading.Lock()
-        self._running = 0
         self._queue: list[Call] = []
+        self._abandoned: list[int] = []
+        self._is_sending = False
+        self._connection: Connection | None = None
 
     @staticmethod
     def of(session: Session) -> TaskCalls:
@@ -48,127 +111,114 @@ class TaskCalls:
         calls = session.task_calls.get(os.getpid())
         return calls or session.task_calls.setdefault(os.getpid(), TaskCalls(session))
 
-    async def submit(self, task: Json) -> Json:
+    async def submit(self, task: Json, direct: bool) -> Json:
         """The task, once a master has accepted it."""
-        session = self._session
-        with self._counted() as overlaps:
-            try:
-                if overlaps and (accepted := await self._share(task, session.timeout + GRACE_SECONDS)):
-                    return accepted
-            except TimeoutError:
-                raise errors.TimedOutError(f"the node was silent for over {session.timeout} s; it may have accepted the task") from None
+        timeout = self._session.timeout
+        try:
+            line = await self._call({"submit": task, "direct": direct, "timeout_ms": round(timeout * 1000)}, timeout + GRACE_SECONDS)
+        except TimeoutError:
+            raise errors.TimedOutError(f"the node was silent for over {timeout} s; it may have accepted the task") from None
 
-            return await session.call(Request("POST /api/v2/tasks", body=task | self._options()))
+        if error := line.get("error"):
+            raise KINDS.get(error["kind"], errors.IPFSError)(error["message"])
+        return dict(line["accepted"])
 
     async def wait(self, id: str, timeout: float) -> Json:
         """The task, once it has ended."""
-        with self._counted() as overlaps:
-            try:
-                if overlaps and (ended := await self._share(id, timeout)):
-                    return ended
-            except TimeoutError:
-                # The node's error says why the task is waiting.
-                timeout = 0
+        deadline = time.monotonic() + timeout
+        with suppress(TimeoutError, errors.OfflineError, errors.BusyError):
+            if ended := (await self._call({"follow": id}, timeout)).get("ended"):
+                return dict(ended)
 
-            await self._session.call(Request("GET /api/v2/tasks/wait", {"id": id, "timeout": duration(timeout)}, unlimited=True))
-            return await self._session.call(Request("GET /api/v2/tasks/status", {"id": id}))
+        # A request of its own repeats the wait, also at another node. Its error says why the task is waiting.
+        query = {"id": id, "timeout": duration(deadline - time.monotonic())}
+        await self._session.call(Request("GET /api/v2/tasks/wait", query, unlimited=True))
+        return await self._session.call(Request("GET /api/v2/tasks/status", {"id": id}))
 
-    def _options(self) -> Json:
-        return {"direct": True, "timeout_ms": round(self._session.timeout * 1000)}
+    async def close(self) -> None:
+        if self._connection:
+            await self._connection.end("the client was closed")
 
-    @contextmanager
-    def _counted(self) -> Iterator[bool]:
-        """Counts a call while it runs, and tells it whether others do."""
-        with self._lock:
-            self._running += 1
-            overlaps = self._running > 1
-        try:
-            yield overlaps
-        finally:
-            with self._lock:
-                self._running -= 1
+    async def _call(self, keys: Json, seconds: float) -> Json:
+        index = next(self._indexes)
+        call = Call(index, json.dumps({"index": index} | keys, allow_nan=False))
+        if len(call.line) > MAX_BYTES:
+            raise errors.InvalidError("the task is too large; pass its data as content")
 
-    async def _share(self, task: Json | str, seconds: float) -> Json | None:
-        """Sends a call with the others that are made before its request begins."""
-        call = Call(task, len(json.dumps(task)))
         with self._lock:
             self._queue.append(call)
-            is_first = len(self._queue) == 1
-        if is_first:
-            self._session.io.spawn(self._flush())
-
+            self._start_sending()
         try:
             return await self._session.io.result(call.answer, seconds)
         finally:
-            call.answer.cancel()
+            if call.answer.cancel():
+                with self._lock:
+                    self._abandoned.append(index)
+                    self._start_sending()
 
-    async def _flush(self) -> None:
-        await self._session.io.sleep(0)
-        with self._lock:
-            calls, self._queue = self._queue, []
+    def _start_sending(self) -> None:
+        """Needs the lock. The sender runs apart from the callers, since any of them may be interrupted."""
+        if not self._is_sending:
+            self._is_sending = True
+            self._session.io.spawn(self._send_queued())
 
-        *others, last = _divide([call for call in calls if not call.answer.done()])
-        for group in others:
-            self._session.io.spawn(self._send(group))
-        await self._send(last)
-
-    async def _send(self, calls: list[Call]) -> None:
-        submissions = [call for call in calls if isinstance(call.task, dict)]
-        waits = [call for call in calls if isinstance(call.task, str)]
-
-        # Unless the node has refused the request, it may have accepted the tasks.
-        failure: errors.IPFSError | None = errors.OfflineError("the reply broke off; the task may have been accepted")
+    async def _send_queued(self) -> None:
         try:
-            if calls:
-                await self._exchange(submissions, waits)
-        except errors.InvalidError, errors.DeniedError:
-            # One wrong call must not fail the others, so each sends a request of its own.
-            failure = None
+            while True:
+                with self._lock:
+                    calls, self._queue = self._queue, []
+                    abandoned, self._abandoned = self._abandoned, []
+                    if not calls and not abandoned:
+                        self._is_sending = False
+                        return
+                await self._forget(abandoned)
+                await self._submit([call for call in calls if not call.answer.done()])
+        except BaseException:
+            self._is_sending = False
+            raise
+
+    async def _forget(self, indexes: list[int]) -> None:
+        if connection := self._connection:
+            await _send(connection, [json.dumps({"index": index, "forget": True}) for index in indexes if connection.drop(index)])
+
+    async def _submit(self, calls: list[Call]) -> None:
+        if not calls:
+            return
+        try:
+            await _send(await self._connection_for(calls), [call.line for call in calls])
         except errors.IPFSError as error:
-            failure = error
-        finally:
-            for call in submissions:
-                call.settle(failure and type(failure)(*failure.args))
-            for call in waits:
-                call.settle(None)
+            for call in calls:
+                call.settle(error)
 
-    async def _exchange(self, submissions: list[Call], waits: list[Call]) -> None:
-        """Sends one request, and settles the calls as their lines arrive."""
-        calls = submissions + waits
-        body = {"tasks": [call.task for call in submissions], "follow": [call.task for call in waits]}
-        request = Request("POST /api/v2/tasks/stream", body=body | self._options(), repeatable=not submissions, unlimited=bool(waits))
+    async def _connection_for(self, calls: list[Call]) -> Connection:
+        """An open connection that has adopted the calls."""
+        if connection := self._connection:
+            with suppress(OSError, WebSocketException):
+                if await self._session.seems_frozen(connection.socket, time.monotonic() - connection.heard_at):
+                    self._session.io.spawn(connection.end("the node does not answer"))
+                elif connection.adopt(calls):
+                    return connection
 
-        rest = b""
-        async with aclosing(self._session.stream(request)) as pieces:
-            async for piece in pieces:
-                *lines, rest = (rest + piece).split(b"\n")
-                for line in map(decode, filter(None, lines)):
-                    call = calls[line["index"]]
-                    call.settle(_answer(call, line))
-
-                # A silent reply has empty lines, so this notices when the last caller has given up.
-                is_answered = all(call.answer.done() for call in calls)
-                if is_answered and any(call.answer.cancelled() for call in calls):
-                    return
+        self._connection = connection = Connection(await self._session.open_socket("/api/v2/tasks/connection"))
+        connection.adopt(calls)
+        self._session.io.spawn(connection.read())
+        return connection
 
 
-def _answer(call: Call, line: Json) -> Json | errors.IPFSError | None:
-    if task := line.get("accepted") or line.get("ended"):
-        return dict(task)
-
-    # A request of its own repeats a wait, also at another node.
-    if isinstance(call.task, str):
-        return None
-    return KINDS.get(line["error"]["kind"], errors.IPFSError)(line["error"]["message"])
+async def _send(connection: Connection, lines: list[str]) -> None:
+    try:
+        for message in _messages(lines):
+            await connection.socket.send(message)
+    except (OSError, WebSocketException) as error:
+        await connection.end(str(error))
 
 
-def _divide(calls: list[Call]) -> list[list[Call]]:
-    groups: list[list[Call]] = [[]]
-    size = 0
-    for call in calls:
-        size += call.size
-        if groups[-1] and (len(groups[-1]) == MAX_CALLS or size > MAX_BYTES):
-            groups.append([])
-            size = call.size
-        groups[-1].append(call)
-    return groups
+def _messages(lines: list[str]) -> Iterator[str]:
+    first, size = 0, 0
+    for number, line in enumerate(lines):
+        if size and size + len(line) > MAX_BYTES:
+            yield "\n".join(lines[first:number])
+            first, size = number, 0
+        size += len(line) + 1
+    if lines:
+        yield "\n".join(lines[first:])

@@ -4,42 +4,35 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use clap::Args;
 
 use ipfs_kit_base::{
-    HasKind, Kind, alongside, cid,
+    Kind, cid,
     retry::{self, Retry},
     spawn_blocking, text_file,
 };
-use ipfs_kit_client::{Client, ClientError, routes};
-use ipfs_kit_cluster::TaskState;
-use ipfs_kit_server::http::{
-    model::TaskReply,
-    rest::task_batches::{BatchEntry, BatchOrder, BatchReply, BatchTask, MAX_TASKS},
-};
+use ipfs_kit_client::{Client, ClientError};
+use ipfs_kit_cluster::{TaskState, TaskValue};
+use ipfs_kit_server::http::rest::task_batches::{BatchEntry, BatchReply, BatchTask, MAX_TASKS};
 
 use super::{
     batch_file::{self, FileTask},
-    need,
-    outcomes::Outcomes,
-    state_of, wait_for_end, with_needs, with_waiting_line,
+    calls::{self, Answer, Calls},
+    need, state_of, wait_for_end, with_end, with_needs, with_waiting_line,
 };
 use crate::cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop};
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The maximum size of the tasks in one request, well below the API's limit of 256 KiB.
 const REQUEST_BYTES: usize = 192 << 10;
-/// The extra time after `--timeout` for the reply, which says which tasks were accepted.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of retries for a rate-limited request. Together they take about a minute.
 const RATE_RETRIES: u32 = 40;
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<BatchReply>(
-    r#"Each line needs a kind, and may have an input, params, needs and a priority, such as
+    r#"Each line needs a kind, and may have an input, params, args, needs and a priority, such as
 {"kind": "hash", "input": "CID"}
 
 Tasks are accepted or refused individually, and run in any order. They are listed in the order of
@@ -78,31 +71,19 @@ pub(super) async fn run(
     // The tasks that were submitted are shown after a failure or an interruption too.
     let mut stop = Stop::listen()?;
     let mut batch = BatchReply::default();
-    let (outcomes, backlog) = Outcomes::new(requests.len());
-    let running = async {
-        submit(
-            requests,
-            args.direct,
-            &mut batch,
-            &outcomes,
-            &mut stop,
-            client,
-            context,
-        )
-        .await?;
-        if !args.wait {
-            return Ok(());
-        }
-
-        tokio::select! {
-            waited = wait(&mut batch, &outcomes, client, context) => waited,
+    let mut calls = Calls::open(client, context, args.direct).await?;
+    let mut result = submit(
+        requests, args.wait, &mut batch, &mut calls, &mut stop, context,
+    )
+    .await;
+    if args.wait && result.is_ok() {
+        result = tokio::select! {
+            waited = wait(&mut batch, &mut calls, client, context) => waited,
             () = stop.wait() => Err(Failure::new(
                 "interrupted; the tasks continue, and their states may have changed",
             )),
-        }
-    };
-    let collecting = args.wait.then(|| outcomes.collect(backlog, client));
-    let result = alongside(running, collecting).await;
+        };
+    }
 
     for BatchEntry { task, .. } in &mut batch.tasks {
         for cid in task.input.iter_mut().chain(&mut task.result) {
@@ -195,6 +176,7 @@ async fn task_of(line: &str, client: &Client, context: &Context) -> Result<Batch
         kind,
         mut input,
         params,
+        args,
         needs,
         priority,
     } = batch_file::parse(line)?;
@@ -213,6 +195,7 @@ async fn task_of(line: &str, client: &Client, context: &Context) -> Result<Batch
         kind,
         input,
         params: with_needs(params.into_iter().collect(), &needs),
+        args,
         priority,
     })
 }
@@ -235,23 +218,15 @@ where
     request().await
 }
 
-/// Sends the requests in order, and collects the replies in `batch`.
+/// Sends the requests in order, and collects the answers in `batch`.
 async fn submit(
     requests: Vec<Vec<BatchTask>>,
-    direct: bool,
+    follows: bool,
     batch: &mut BatchReply,
-    outcomes: &Outcomes,
+    calls: &mut Calls,
     stop: &mut Stop,
-    client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    let timeout_ms = context.timeout().map(|limit| limit.as_millis() as u64);
-    let client = client.clone().with_timeout(
-        context
-            .timeout()
-            .map(|limit| limit.saturating_add(REPLY_TIMEOUT)),
-    );
-
     for tasks in requests {
         if batch.tasks.last().is_some_and(BatchEntry::is_in_doubt) {
             return Err(Failure::new(format!(
@@ -260,70 +235,96 @@ async fn submit(
             )));
         }
 
-        let order = BatchOrder {
-            tasks,
-            direct,
-            timeout_ms,
-            ..BatchOrder::default()
-        };
         let in_doubt = |cause: &str| {
             let first = batch.tasks.len() + 1;
-            let last = batch.tasks.len() + order.tasks.len();
+            let last = batch.tasks.len() + tasks.len();
             Failure::new(format!(
                 "{cause}\ntasks {first} to {last} of the file may have been accepted, and no \
                  later one was sent; check `ipfs-kit task ls` before you submit them again"
             ))
         };
 
-        let submitting = retry_while_busy(|| client.post(routes::TASKS_BATCH, &order));
+        let submitting = submit_request(&tasks, calls);
         let submitting = with_waiting_line(context, "a master to accept the tasks", submitting);
-        let answer = tokio::select! {
-            answer = submitting => answer,
+        let answers = tokio::select! {
+            answers = submitting => answers,
             () = stop.wait() => return Err(in_doubt("interrupted")),
         };
-        let reply = answer.map_err(|error| match error {
-            ClientError::Refused { .. } if error.kind() != Kind::Timeout => error.into(),
+        let answers = answers.map_err(|error| match error {
+            ClientError::Refused { .. } => error.into(),
             _ => in_doubt(&error.to_string()),
         })?;
 
-        let accepted = reply
-            .tasks
-            .iter()
-            .filter(|entry| entry.error_kind.is_none());
-        outcomes.follow(accepted.map(|entry| entry.task.id.clone()).collect());
-        batch.accepted += reply.accepted;
-        batch.tasks.extend(reply.tasks);
+        for (task, answer) in tasks.into_iter().zip(answers) {
+            let mut entry = answer.map_or_else(BatchEntry::from, BatchEntry::from);
+            entry.task.kind = Some(task.kind);
+            entry.task.input = task.input;
+
+            let is_accepted = entry.error_kind.is_none();
+            if is_accepted && follows {
+                calls.follow(entry.task.id.clone());
+            }
+            batch.accepted += usize::from(is_accepted);
+            batch.tasks.push(entry);
+        }
     }
     Ok(())
+}
+
+/// Submits the tasks of one request. If the node refuses all of them before they get an ID, that is
+/// one error; as `busy` it is retried.
+async fn submit_request(
+    tasks: &[BatchTask],
+    calls: &mut Calls,
+) -> Result<Vec<Answer>, ClientError> {
+    let mut retry = Retry::new(retry::SERVICE);
+    let mut retries = 0..RATE_RETRIES;
+    loop {
+        let mut answers = calls.submit(tasks, false).await?;
+        let has_id = |answer: &Answer| answer.as_ref().err().is_none_or(|error| error.id.is_some());
+        if answers.iter().any(has_id) {
+            return Ok(answers);
+        }
+
+        match answers.swap_remove(0).expect_err("it has no ID") {
+            error if error.kind == Kind::Busy && retries.next().is_some() => retry.wait().await,
+            error => return Err(calls::refusal(error)),
+        }
+    }
 }
 
 /// Waits for each accepted task. Once a wait has failed, only reads the current states of the
 /// remaining tasks.
 async fn wait(
     batch: &mut BatchReply,
-    outcomes: &Outcomes,
+    calls: &mut Calls,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
     let mut failure = None;
 
-    for BatchEntry { task, .. } in batch
+    for BatchEntry { task, value, .. } in batch
         .tasks
         .iter_mut()
         .filter(|entry| entry.error_kind.is_none())
     {
-        let mut latest = outcomes.take(&task.id);
+        let mut latest = calls.take_ended(&task.id);
         if latest.is_none() && failure.is_none() {
-            match wait_for_end(client, context, &task.id).await {
-                Ok(outcome) => latest = Some(outcome),
-                Err(error) => failure = Some(error),
+            tokio::select! {
+                biased;
+                ended = calls.end_of(&task.id) => latest = Some(ended),
+                // It keeps to `--timeout`, and says why the task is waiting.
+                ended = wait_for_end(client, context, &task.id) => match ended {
+                    Ok(ended) => latest = Some(ended),
+                    Err(error) => failure = Some(error),
+                },
             }
         }
         if latest.is_none() {
-            latest = retry_while_busy(|| client.task_status(&task.id)).await.ok();
+            latest = retry_while_busy(|| client.task_report(&task.id)).await.ok();
         }
 
-        let Some(latest) = latest else {
+        let Some(mut latest) = latest else {
             context.note(&format!(
                 "failed to refresh the states of task {} and those after it",
                 task.id
@@ -331,28 +332,22 @@ async fn wait(
             break;
         };
 
-        let TaskReply {
-            kind,
-            input,
-            accepted_index,
-            accepted_by,
-            ..
-        } = std::mem::take(task);
-        *task = TaskReply {
-            kind,
-            input,
-            accepted_index,
-            accepted_by,
-            ..latest
-        };
+        // Of some tasks only the receipt is known, and all are listed alike.
+        if latest.task.outcome_index.is_some() {
+            (latest.task.attempts, latest.task.fence) = (None, None);
+        }
+        *task = with_end(std::mem::take(task), latest.task);
+        *value = latest.value;
     }
 
     failure.map_or(Ok(()), Err)
 }
 
-fn line(BatchEntry { task, .. }: &BatchEntry) -> String {
-    match task.result.as_ref().or(task.error.as_ref()) {
-        Some(detail) => format!("{}  {}  {}", task.id, task.state, detail.replace('\n', " ")),
-        None => format!("{}  {}", task.id, task.state),
+fn line(BatchEntry { task, value, .. }: &BatchEntry) -> String {
+    let id = if task.id.is_empty() { "-" } else { &task.id };
+    let value = value.as_ref().map(TaskValue::as_str);
+    match task.result.as_deref().or(value).or(task.error.as_deref()) {
+        Some(detail) => format!("{id}  {}  {}", task.state, detail.replace('\n', " ")),
+        None => format!("{id}  {}", task.state),
     }
 }

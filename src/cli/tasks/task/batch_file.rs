@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use ipfs_kit_cluster::TaskValue;
+
 /// A task of the file.
 pub(super) struct FileTask {
     pub kind: String,
     /// A CID, or a path below one.
     pub input: Option<String>,
     pub params: BTreeMap<String, String>,
+    pub args: Option<TaskValue>,
     pub needs: Vec<String>,
     pub priority: u8,
 }
@@ -23,6 +26,7 @@ struct Written {
     kind: String,
     input: Option<String>,
     params: Option<BTreeMap<String, Option<Box<RawValue>>>>,
+    args: Option<TaskValue>,
     needs: Option<Vec<String>>,
     priority: Option<f64>,
 }
@@ -68,6 +72,7 @@ pub(super) fn parse(json: &str) -> Result<FileTask, String> {
         kind: written.kind,
         input: written.input,
         params,
+        args: written.args,
         needs: written.needs.unwrap_or_default(),
         priority: priority as u8,
     })

@@ -35,7 +35,7 @@ pub(crate) enum ControlCommand {
     /// List tasks, unfinished ones first
     #[command(after_help = json_help::<Listing<TaskReply>>(
         "Ended tasks are listed until an hour after they expire. A busy cluster deletes
-completed tasks sooner if they belong to a job or were submitted with `wait_ms`.
+completed tasks sooner.
 
 Examples:
   ipfs-kit task ls
@@ -164,7 +164,7 @@ pub(super) async fn run(
             let body = TaskIdRequest { id: id.clone() };
             let cancelling = client.post(routes::TASKS_CANCEL, &body);
             let reply = with_waiting_line(context, answer, cancelling).await?;
-            context.show(&reply, || text(&reply.task))
+            context.show(&reply, || text(&reply))
         }
         ControlCommand::Retry { id, wait } => {
             let body = TaskIdRequest { id: id.clone() };
@@ -172,12 +172,12 @@ pub(super) async fn run(
             let reply =
                 with_waiting_line(context, "a master to accept the task", submitting).await?;
             if !wait {
-                return context.show(&reply, || text(&reply.task));
+                return context.show(&reply, || text(&reply));
             }
 
             let ended = wait_for_end(client, context, &reply.task.id).await?;
-            context.show(&TaskReport::from(ended.clone()), || text(&ended))?;
-            require_completed(ended)
+            context.show(&ended, || text(&ended))?;
+            require_completed(ended.task)
         }
     }
 }

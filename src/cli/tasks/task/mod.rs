@@ -2,10 +2,10 @@
 
 mod batch;
 mod batch_file;
+mod calls;
 mod control;
-mod outcomes;
 
-use std::{collections::BTreeMap, future::pending, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, future::pending, io::Write, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -15,16 +15,20 @@ use serde::Serialize;
 use ipfs_kit_base::{CollectMap, HasKind, Kind};
 use ipfs_kit_client::{Client, ClientError, routes};
 use ipfs_kit_cluster::{
-    TaskState,
+    TaskState, TaskValue,
     model::{
         needs::{Feature, NEEDS},
         spec::MAX_LIFE_MS,
     },
 };
 use ipfs_kit_config::value::read_size;
-use ipfs_kit_server::http::model::{TaskOrder, TaskReply, TaskReport};
+use ipfs_kit_server::http::{
+    model::{TaskReply, TaskReport},
+    rest::task_batches::BatchTask,
+};
 
 use super::short_id::TASKS;
+use calls::Calls;
 use control::ControlCommand;
 
 use crate::cli::{
@@ -90,6 +94,9 @@ Examples:
         /// A parameter of the task; may be repeated
         #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
         params: Vec<(String, String)>,
+        /// The task's arguments: any JSON, up to 16 KiB
+        #[arg(long, value_name = "JSON", allow_hyphen_values = true)]
+        args: Option<TaskValue>,
         /// Requirement for the worker: a label, cores=N or memory=SIZE; may be repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
@@ -109,6 +116,7 @@ Examples:
     /// Print or save a task's result
     #[command(after_help = json_help::<ResultOutput>(
         "Without `-o`, the result's bytes go to standard output, regardless of `--format`.
+For a task that has only a value, they are its JSON.
 
 Examples:
   ipfs-kit task result ID
@@ -128,13 +136,21 @@ Examples:
 struct ResultOutput {
     /// Task ID
     id: String,
-    /// CID of the result
-    cid: String,
+    /// CID of the result; null for a value
+    cid: Option<String>,
     /// Path that the result was written to with `-o`; without `-o` the command prints the result's
     /// bytes instead
     path: String,
     /// Size of the result in bytes
     size: u64,
+}
+
+impl ResultOutput {
+    fn show(&self, context: &Context) -> Result<(), Failure> {
+        context.show(self, || {
+            format!("{}: {}", self.path, output::bytes(self.size))
+        })
+    }
 }
 
 /// Parses a requirement such as `gpu` or `memory=8GiB`.
@@ -166,9 +182,38 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Submits a task.
-async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
-    client.post(routes::TASKS_SUBMIT, order).await
+/// Submits a task, and with `wait` waits for its end.
+async fn submit(
+    client: &Client,
+    context: &Context,
+    task: BatchTask,
+    direct: bool,
+    wait: bool,
+) -> Result<TaskReport, Failure> {
+    let accepting = async {
+        let mut calls = Calls::open(client, context, direct).await?;
+        let mut answers = calls.submit(&[task], wait).await?;
+        answers.remove(0).map_err(calls::refusal)
+    };
+    let report = with_waiting_line(context, "a master to accept the task", accepting).await?;
+    if !wait || report.task.outcome_index.is_some() {
+        return Ok(report);
+    }
+
+    let mut ended = wait_for_end(client, context, &report.task.id).await?;
+    ended.task = with_end(report.task, ended.task);
+    Ok(ended)
+}
+
+/// A task's end, with what only its submission has told.
+fn with_end(accepted: TaskReply, ended: TaskReply) -> TaskReply {
+    TaskReply {
+        kind: accepted.kind,
+        input: accepted.input,
+        accepted_index: accepted.accepted_index,
+        accepted_by: accepted.accepted_by,
+        ..ended
+    }
 }
 
 pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
@@ -182,6 +227,7 @@ pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure
             wait,
             direct,
             params,
+            args,
             needs,
             priority,
         } => {
@@ -195,33 +241,19 @@ pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure
                 Some(input) => Some(cid_of(client, context, input).await?),
                 None => None,
             };
-            let mut order = TaskOrder::default();
-            order.kind = kind;
-            order.input = input;
-            order.params = params;
-            order.direct = direct;
-            order.timeout_ms = timeout_ms;
-            order.priority = priority;
+            let task = BatchTask {
+                kind,
+                input,
+                params,
+                args,
+                priority,
+            };
 
-            let mut task = with_waiting_line(
-                context,
-                "a master to accept the task",
-                submit(client, &order),
-            )
-            .await?;
+            let mut report = submit(client, context, task, direct, wait).await?;
+            report.task = with_cid_base(report.task, context)?;
+            context.show(&report, || text(&report))?;
             if wait {
-                let outcome = wait_for_end(client, context, &task.id).await?;
-                task = TaskReply {
-                    accepted_index: task.accepted_index,
-                    accepted_by: task.accepted_by,
-                    ..outcome
-                };
-            }
-
-            let task = with_cid_base(task, context)?;
-            context.show(&TaskReport::from(task.clone()), || text(&task))?;
-            if wait {
-                require_completed(task)
+                require_completed(report.task)
             } else {
                 Ok(())
             }
@@ -239,7 +271,7 @@ pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure
                 .map(|author| format!("\nauthor     {author}"))
                 .unwrap_or_default();
             let names = crate::cli::cluster::names::Names::read(client).await;
-            context.show(&report, || names.annotate(&(text(&report.task) + &author)))?;
+            context.show(&report, || names.annotate(&(text(&report) + &author)))?;
 
             if let (Some(reason), Format::Text) = (&report.waiting, context.common.format) {
                 context.note(&format!("the task is waiting: {reason}"));
@@ -348,14 +380,14 @@ impl Drop for Line {
 }
 
 /// Waits for a task to end, and prints each new reason why it is waiting.
-async fn wait_for_end(client: &Client, context: &Context, id: &str) -> Result<TaskReply, Failure> {
+async fn wait_for_end(client: &Client, context: &Context, id: &str) -> Result<TaskReport, Failure> {
     let line = Line::new(context, "waiting for the task to end".into());
 
     let watching = async {
         let mut printed = None;
         tokio::time::sleep(FIRST_POLL_DELAY).await;
         loop {
-            // Errors of the daemon are reported by `task_wait` below.
+            // Errors of the daemon are reported by the wait below.
             if let Ok(TaskReport { task, waiting, .. }) = client.task_report(id).await {
                 line.set(match &task.worker {
                     Some(worker) if state_of(&task) == Some(TaskState::Assigned) => {
@@ -373,8 +405,9 @@ async fn wait_for_end(client: &Client, context: &Context, id: &str) -> Result<Ta
     };
 
     let waiting = async {
+        let query = [("id", id)];
         loop {
-            match batch::retry_while_busy(|| client.task_wait(id)).await {
+            match batch::retry_while_busy(|| client.call(routes::TASKS_WAIT, &query)).await {
                 Err(
                     error @ ClientError::Refused {
                         kind: Kind::Timeout,
@@ -406,7 +439,8 @@ async fn result(
     output: Option<PathBuf>,
     context: &Context,
 ) -> Result<(), Failure> {
-    let task = with_waiting_line(context, "a master's answer", client.task_status(id)).await?;
+    let TaskReport { task, value, .. } =
+        with_waiting_line(context, "a master's answer", client.task_report(id)).await?;
     if state_of(&task) != Some(TaskState::Completed) {
         let reason = task
             .error
@@ -418,6 +452,10 @@ async fn result(
         )));
     }
     let Some(cid) = task.result else {
+        if let Some(value) = value {
+            return write_value(id, &value, output, context);
+        }
+
         // The status hides the result from a token that may not read it.
         let query = [("id", id)];
         let asked = client.call(routes::TASKS_RESULT, &query);
@@ -458,19 +496,43 @@ async fn result(
             let path = path.display().to_string();
             let output = ResultOutput {
                 id: id.to_owned(),
-                cid,
+                cid: Some(cid),
                 path,
                 size: written.bytes,
             };
-            context.show(&output, || {
-                format!("{}: {}", output.path, output::bytes(output.size))
-            })
+            output.show(context)
         }
     }
 }
 
+/// Writes the value of a task that has no other result.
+fn write_value(
+    id: &str,
+    value: &TaskValue,
+    path: Option<PathBuf>,
+    context: &Context,
+) -> Result<(), Failure> {
+    let json = format!("{value}\n");
+    let Some(path) = path else {
+        output::write(json.as_bytes())?;
+        return output::flush();
+    };
+
+    std::fs::File::create_new(&path)
+        .and_then(|mut file| file.write_all(json.as_bytes()))
+        .map_err(|error| ClientError::file(&path, &error))?;
+    let output = ResultOutput {
+        id: id.to_owned(),
+        cid: None,
+        path: path.display().to_string(),
+        size: json.len() as u64,
+    };
+    output.show(context)
+}
+
 /// Formats a task with one field per line.
-fn text(task: &TaskReply) -> String {
+fn text(report: &TaskReport) -> String {
+    let task = &report.task;
     let mut out = format!("task       {}\nstate      {}", task.id, task.state);
     let mut line = |name: &str, value: Option<&str>| {
         if let Some(value) = value {
@@ -480,8 +542,12 @@ fn text(task: &TaskReply) -> String {
 
     line("kind", task.kind.as_deref());
     line("input", task.input.as_deref());
+    let params = (!report.params.is_empty()).then(|| serde_json::json!(report.params).to_string());
+    line("params", params.as_deref());
+    line("args", report.args.as_ref().map(TaskValue::as_str));
     line("worker", task.worker.as_deref());
     line("result", task.result.as_deref());
+    line("value", report.value.as_ref().map(TaskValue::as_str));
     line("error", task.error.as_deref());
     out
 }

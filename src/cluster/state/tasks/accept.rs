@@ -50,6 +50,7 @@ impl EntryContext<'_, '_> {
         });
 
         let counts = counts(self.view, &batch.author())?;
+        let records = self.history_size()?;
         let mut exceptions = Exceptions::new();
         let mut new = Positions::default();
         for (at, (id, spec)) in batch.ids.iter().zip(&batch.specs).enumerate() {
@@ -59,7 +60,8 @@ impl EntryContext<'_, '_> {
                 Some(accepted(*id, known.specs.id.index(), true))
             } else {
                 let refusal = self.check_spec(id, spec)?;
-                refusal.or_else(|| self.check_room(spec, counts, quota, new.count() as u64))
+                let added = new.count() as u64;
+                refusal.or_else(|| self.check_room(spec, counts, quota, records, added))
             };
 
             match exception {
@@ -147,7 +149,14 @@ impl EntryContext<'_, '_> {
     }
 
     /// The refusal of a task for which there is no room, after `added` others of its batch.
-    fn check_room(&self, spec: &TaskSpec, own: Counts, quota: u64, added: u64) -> Option<Reply> {
+    fn check_room(
+        &self,
+        spec: &TaskSpec,
+        own: Counts,
+        quota: u64,
+        records: u64,
+        added: u64,
+    ) -> Option<Reply> {
         let max_records = match is_large_author(own, HISTORY_TASKS) {
             true => MAX_TASKS,
             false => MAX_TASKS + RESERVED_TASKS,
@@ -157,7 +166,7 @@ impl EntryContext<'_, '_> {
             over_quota(&spec.author, own.live + added, quota)
         } else if self.meta.live_tasks + added >= MAX_LIVE_TASKS {
             "too many tasks; try again later".into()
-        } else if self.meta.tasks + added >= max_records {
+        } else if records + added >= max_records {
             tasks_full(Some(spec.author)).message
         } else {
             return None;

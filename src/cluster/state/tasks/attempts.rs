@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ipfs_kit_base::{Kind, NodeId, PeerId, units::plural};
 
-use super::{Attempt, MAX_ATTEMPTS, Run, TaskChange, command::Exceptions};
+use super::{Attempt, MAX_ATTEMPTS, Run, TaskChange, command::Exceptions, weight};
 use crate::{
     model::{
         Fence, MemberState, Outcome, PinRecord, TaskId, TaskState,
@@ -48,9 +48,13 @@ fn missing(tasks: &[TaskId], runs: &[Run]) -> Exceptions {
 fn has_ended_with(run: &Run, outcome: &Outcome) -> bool {
     let Run { status, detail, .. } = run;
     match outcome {
-        Outcome::Success { result, bytes } => {
+        Outcome::Success {
+            result,
+            bytes,
+            value,
+        } => {
             status.state == TaskState::Completed
-                && (detail.result, detail.result_bytes) == (*result, *bytes)
+                && (detail.result, detail.result_bytes, &detail.value) == (*result, *bytes, value)
         }
         Outcome::Failure { message, .. } => {
             let last = detail.failures.last();
@@ -197,7 +201,11 @@ impl EntryContext<'_, '_> {
         outcome: &Outcome,
     ) -> Result<Option<Reply>, StateError> {
         match outcome {
-            Outcome::Success { result, bytes } => {
+            Outcome::Success {
+                result,
+                bytes,
+                value,
+            } => {
                 if let Some(cid) = *result {
                     if self.meta.pins + run.count() as u64 > MAX_PINS {
                         return Ok(Some(pin_limit_reached()));
@@ -216,7 +224,9 @@ impl EntryContext<'_, '_> {
 
                 run.detail.result = *result;
                 run.detail.result_bytes = *bytes;
+                run.detail.value = value.clone();
                 run.detail.error = None;
+                self.add_weight(&run.batch.author(), weight::of_values(&run))?;
                 self.end_run(run, TaskState::Completed)?;
             }
             Outcome::Failure { message, retryable } => {

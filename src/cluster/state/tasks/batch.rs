@@ -22,7 +22,7 @@ use serde_bytes::{ByteArray, ByteBuf, Bytes};
 
 use ipfs_kit_base::{Cid, PeerId, cbor};
 
-use super::{Detail, Run, Status, TaskChange, TaskEvent};
+use super::{Detail, Run, Status, TaskChange, TaskEvent, weight};
 use crate::{
     model::{ClusterId, SpecError, TaskId, TaskSpec, TaskState, batch::check_count},
     state::{
@@ -388,7 +388,7 @@ impl Batch {
 pub(super) struct Counts {
     /// Those that have not ended.
     pub live: u64,
-    /// All that have a record.
+    /// The records that all of them [count as](weight).
     pub records: u64,
 }
 
@@ -427,6 +427,7 @@ impl EntryContext<'_, '_> {
             self.record_run(&mut progress, run);
         }
         self.view.tasks.add(self.view, specs, progress.all())?;
+        self.add_weight(&specs.author(), weight::of_specs(specs, progress.all()))?;
         self.store_progress(empty, progress)
     }
 
@@ -455,7 +456,16 @@ impl EntryContext<'_, '_> {
 
     /// Removes tasks that have ended from their batch, with the pins of their results.
     pub(super) fn drop_tasks(&mut self, batch: Batch, tasks: Positions) -> Result<(), StateError> {
-        for at in (tasks & batch.progress.detailed()).iter() {
+        let detailed = tasks & batch.progress.detailed();
+        let values: i64 = batch
+            .runs(self.view, detailed)?
+            .iter()
+            .map(weight::of_values)
+            .sum();
+        let weight = values + weight::of_specs(&batch.specs, tasks);
+        self.add_weight(&batch.specs.author(), -weight)?;
+
+        for at in detailed.iter() {
             let key = detail_key(batch.specs.id, at);
             self.view.delete(TASK_STATES, key);
             self.release_result(batch.specs.ids[at])?;
@@ -529,12 +539,16 @@ impl EntryContext<'_, '_> {
         let mut counts = counts(self.view, author)?;
         counts.live = counts.live.saturating_add_signed(live);
         counts.records = counts.records.saturating_add_signed(records);
+        self.put_counts(author, counts);
+        Ok(())
+    }
+
+    pub(super) fn put_counts(&mut self, author: &PeerId, counts: Counts) {
         match counts.records {
             0 => self.view.delete(TASK_STATES, author_key(author)),
             _ => self
                 .view
                 .put(TASK_STATES, author_key(author), records::encode(&counts)),
         }
-        Ok(())
     }
 }

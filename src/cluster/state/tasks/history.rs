@@ -138,7 +138,7 @@ impl<R: StateRead> StateReader<R> {
 
     /// The command that drops tasks early at `now_ms`, if there are more than `keep` and any may go.
     pub fn prune_command(&self, keep: u64, now_ms: u64) -> Result<Option<TaskCommand>, StateError> {
-        let records = self.meta()?.tasks;
+        let records = self.history_size()?;
         if records <= keep {
             return Ok(None);
         }
@@ -218,7 +218,7 @@ impl EntryContext<'_, '_> {
         let mut created_ms = None;
         let mut details = 0;
         for id in batches {
-            if self.meta.tasks <= keep || details >= MAX_DETAILS {
+            if self.history_size()? <= keep || details >= MAX_DETAILS {
                 break;
             }
 

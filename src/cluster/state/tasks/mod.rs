@@ -13,6 +13,7 @@ mod history;
 mod index;
 mod reader;
 mod run;
+mod weight;
 
 pub use accept::over_quota;
 pub(super) use attempts::no_such_task;

@@ -8,7 +8,9 @@ use ipfs_kit_base::{Cid, NodeId, PeerId};
 
 use super::{Positions, Specs};
 use crate::{
-    model::{Fence, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState, task::FailedAttempt},
+    model::{
+        Fence, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState, TaskValue, task::FailedAttempt,
+    },
     state::stored_errors,
 };
 
@@ -71,6 +73,8 @@ impl From<StoredStatus> for Status {
 pub struct Detail {
     pub result: Option<Cid>,
     pub result_bytes: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<TaskValue>,
     /// The last error, as it is stored.
     pub error: Option<String>,
     /// The earliest time of the next assignment, in milliseconds since 1970.
@@ -143,6 +147,7 @@ impl Run {
             not_before_ms: detail.not_before_ms,
             result: detail.result,
             result_bytes: detail.result_bytes,
+            value: detail.value.clone(),
             error: self.error(spec),
             changed_index: status.changed_index,
             changed_ms: status.changed_ms,
@@ -170,6 +175,7 @@ impl Run {
             worker: self.status.attempt.map(|attempt| attempt.worker),
             error: self.error(spec),
             log_index: self.status.changed_index,
+            value: self.detail.value.clone(),
         })
     }
 

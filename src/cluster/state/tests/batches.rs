@@ -86,6 +86,7 @@ fn command(machine: &TestMachine, action: u8, n: u8) -> Command {
         _ => complete(Outcome::Success {
             result: n.is_multiple_of(3).then(|| cid(n)),
             bytes: u64::from(n % 2),
+            value: None,
         }),
     }
 }
@@ -170,7 +171,11 @@ fn run_batch(machine: &mut TestMachine, count: u8, result: Option<Cid>) -> Vec<T
         task: spec.id(),
         fence,
         node: FOUNDER,
-        outcome: Outcome::Success { result, bytes: 0 },
+        outcome: Outcome::Success {
+            result,
+            bytes: 0,
+            value: None,
+        },
         holders: vec![FOUNDER],
     };
 

@@ -70,6 +70,7 @@ fn commands() -> Vec<Command> {
         done(Outcome::Success {
             result: Some(cid(2)),
             bytes: 70_000,
+            value: None,
         }),
         done(Outcome::Failure {
             message: "no".into(),
@@ -145,6 +146,7 @@ fn task_row() -> TaskRow {
         error: Some("e".into()),
         changed_index: 301,
         changed_ms: START_MS + 1,
+        value: None,
     };
 
     TaskRow {

@@ -21,7 +21,8 @@ fn any_command() -> impl Strategy<Value = Command> {
     let outcome = prop_oneof![
         (any::<bool>(), 0u8..4).prop_map(|(some, n)| Outcome::Success {
             result: some.then(|| cid(n)),
-            bytes: n.into()
+            bytes: n.into(),
+            value: None
         }),
         any::<bool>().prop_map(|retryable| Outcome::Failure {
             message: "m".into(),
@@ -137,6 +138,7 @@ fn requests(machine: &TestMachine, step: &Step) -> Vec<Request> {
                     true => Outcome::Success {
                         result: Some(cid(1)),
                         bytes: 1,
+                        value: None,
                     },
                     false => Outcome::Failure {
                         message: "m".into(),

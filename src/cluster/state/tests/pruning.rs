@@ -11,7 +11,11 @@ fn transient(n: u8, created_ms: u64) -> TaskSpec {
 }
 
 fn success(result: Option<Cid>) -> Outcome {
-    Outcome::Success { result, bytes: 0 }
+    Outcome::Success {
+        result,
+        bytes: 0,
+        value: None,
+    }
 }
 
 impl TestMachine {

@@ -11,12 +11,14 @@ use super::{
     },
     *,
 };
+use crate::model::{TaskValue, spec::args_param};
 
 const HOUR_MS: u64 = 3_600_000;
 const WEEK_MS: u64 = 7 * 24 * HOUR_MS;
 const DONE: Outcome = Outcome::Success {
     result: None,
     bytes: 0,
+    value: None,
 };
 
 fn failure(retryable: bool) -> Outcome {
@@ -30,6 +32,7 @@ fn with_result(n: u8) -> Outcome {
     Outcome::Success {
         result: Some(cid(n)),
         bytes: 1,
+        value: None,
     }
 }
 
@@ -305,6 +308,42 @@ fn a_full_history_drops_the_oldest_tasks_of_large_authors_and_none_runs_again() 
     );
     let fresh = specs(9, 0..1)[0].clone().created_at(START_MS + 1);
     assert_eq!(machine.exceptions(accept(&[fresh], Vec::new())), []);
+}
+
+#[test]
+fn large_arguments_and_values_count_as_further_records_until_they_are_dropped() {
+    let (mut machine, node) = current();
+    let rows = machine.rows().len();
+    let text = |kib: usize| TaskValue::of(&"x".repeat(kib * 1024)).unwrap();
+
+    let mut large = specs(9, 0..20);
+    for spec in &mut large {
+        spec.params = [args_param(text(12))].into();
+    }
+    for batch in large.chunks(2) {
+        machine.run_batch(batch, node, |at| Outcome::Success {
+            result: None,
+            bytes: 0,
+            value: Some(text(at * 14)),
+        });
+    }
+
+    let record = machine.state.task(&large[1].id()).unwrap().unwrap();
+    assert_eq!(
+        (record.spec.args(), record.value),
+        (Some(text(12)), Some(text(14)))
+    );
+    assert_eq!(machine.state.history_size().unwrap(), 20 * 13 + 10 * 14);
+
+    machine.prune_at(START_MS + MIN_KEPT_MS + 1, 100);
+    assert_eq!(
+        [&large[..16], &large[16..]].map(|it| machine.kept(it)),
+        [0, 4]
+    );
+
+    machine.forget_at(START_MS + WEEK_MS);
+    assert_eq!(machine.state.history_size().unwrap(), 0);
+    assert_eq!(machine.rows().len(), rows + 1, "only the watermark stays");
 }
 
 #[test]

@@ -27,6 +27,7 @@ fn a_completion_and_its_pin_are_one_step_and_a_late_one_is_stale() {
     let success = |n| Outcome::Success {
         result: Some(cid(n)),
         bytes: 7,
+        value: None,
     };
     let complete = |fence, node, outcome| Command::Complete {
         task,
@@ -304,6 +305,7 @@ fn only_expired_task_records_are_removed_with_the_pins_of_their_results() {
     let outcome = Outcome::Success {
         result: Some(cid(1)),
         bytes: 1,
+        value: None,
     };
     machine.one(Command::Complete {
         task: kept,

@@ -1,5 +1,6 @@
 //! Sans-IO: the format of a token's secret, and how a request carries it.
 
+use axum::http::{HeaderMap, HeaderValue, header};
 use data_encoding::{BASE64, HEXLOWER};
 use sha2::{Digest, Sha256};
 
@@ -49,6 +50,19 @@ pub(super) fn presented(header: &[u8]) -> Option<SecretHash> {
             .find_map(hashed)
     } else {
         None
+    }
+}
+
+/// Makes a secret among a WebSocket's subprotocols the request's `Authorization`. A browser can
+/// set no other header.
+pub(super) fn take_from_protocols(headers: &mut HeaderMap) {
+    let lists = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter();
+    let mut offered = lists.flat_map(|list| list.to_str().unwrap_or_default().split(','));
+    let secret = offered.find(|name| name.trim().starts_with(PREFIX));
+
+    if let Some(Ok(value)) = secret.map(|secret| HeaderValue::try_from(format!("Bearer {secret}")))
+    {
+        headers.insert(header::AUTHORIZATION, value);
     }
 }
 

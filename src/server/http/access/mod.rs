@@ -9,6 +9,7 @@ mod audit;
 mod bodies;
 mod cluster_tokens;
 mod credentials;
+mod messages;
 pub mod owner;
 mod rate;
 mod refusal;
@@ -18,7 +19,7 @@ mod tokens;
 mod upload_checks;
 mod work;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, num::NonZeroU32, sync::Arc, time::Duration};
 
 use axum::{
     Json,
@@ -35,6 +36,7 @@ use ipfs_kit_web::{Connection, LocalCallers, Remote};
 
 pub(crate) use audit::FormArgs;
 pub use credentials::{is_secret, redact};
+pub(crate) use messages::MessageRules;
 pub use scope::Scope;
 pub use token_file::read_token;
 pub use tokens::{Grant, TokenError};
@@ -243,6 +245,9 @@ impl Access {
             request.extensions_mut().insert(self.scanner_fault());
         }
 
+        if route.is_websocket() {
+            credentials::take_from_protocols(request.headers_mut());
+        }
         let caller = self.authenticate(request.headers(), remote(&request)).await;
         if route.is_audited && caller.is_ok() {
             self.audit.catch_up().await;
@@ -260,7 +265,7 @@ impl Access {
         let checking = async {
             let Caller(token) = self.authenticate(headers, None).await?;
             let token = token.ok_or(Refusal::InvalidToken)?;
-            self.check_rate(&token)?;
+            check_rate(&token, self.options.rate_limit)?;
             if !token.has_any(&[Scope::Read]) {
                 return Err(Refusal::Scope {
                     path: "the gateway",
@@ -274,13 +279,6 @@ impl Access {
         checking
             .await
             .map_err(|refusal| (refusal.status_and_kind().0, refusal.to_string()))
-    }
-
-    fn check_rate(&self, token: &Token) -> Result<(), Refusal> {
-        match token.grant.rate_limit.or(self.options.rate_limit) {
-            Some(rate) if !token.admit(rate) => Err(Refusal::Rate(rate)),
-            _ => Ok(()),
-        }
     }
 
     fn guard(&self, route: &Route, request: &Request) -> Result<(), &'static str> {
@@ -353,7 +351,7 @@ impl Access {
             return Ok(caller);
         };
 
-        self.check_rate(token)?;
+        check_rate(token, self.options.rate_limit)?;
         let Err(refusal) = self.check_rights(token, route, request) else {
             return Ok(caller);
         };
@@ -394,7 +392,17 @@ impl Access {
         mut request: Request,
         handler: impl FnOnce(Request) -> F,
     ) -> Response {
-        let is_audited = route.is_audited && route.path.starts_with(self.audited_prefix);
+        let has_log = route.path.starts_with(self.audited_prefix);
+        if route.is_websocket() {
+            let rules = MessageRules {
+                caller: caller.clone(),
+                rate_limit: self.options.rate_limit,
+                log: has_log.then(|| self.audit.of_messages(route, remote(&request))),
+            };
+            request.extensions_mut().insert(rules);
+        }
+
+        let is_audited = route.is_audited && has_log;
         let meter = BodyMeter::attach(&mut request, self.options.max_body);
         if let (Some(token), Some(RequestBody::Files)) = (&caller.0, route.body) {
             bodies::upload_until_revoked(&mut request, token.clone());
@@ -444,6 +452,13 @@ impl Access {
                 .expose_headers(exposed.map(HeaderName::from_static))
                 .max_age(PREFLIGHT_TTL)
         })
+    }
+}
+
+fn check_rate(token: &Token, default: Option<NonZeroU32>) -> Result<(), Refusal> {
+    match token.grant.rate_limit.or(default) {
+        Some(rate) if !token.admit(rate) => Err(Refusal::Rate(rate)),
+        _ => Ok(()),
     }
 }
 

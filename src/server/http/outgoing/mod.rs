@@ -5,8 +5,10 @@ mod error;
 mod kubo;
 mod pool;
 mod transport;
+mod websocket;
 
 pub use error::ClientError;
 pub(super) use kubo::KuboApi;
 pub use pool::Pool;
 pub use transport::{ApiRequest, Lines, Link, Reply, Transport, escape};
+pub use websocket::WebSocket;

@@ -1,10 +1,6 @@
 //! The connections to one API: over TCP, TLS or a Unix socket.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use axum::{extract::Request, response::Response};
 
@@ -25,7 +21,7 @@ pub struct Pool {
     pub authority: String,
     origin: String,
     socket: Option<Arc<ShortPath>>,
-    ca_file: Option<PathBuf>,
+    options: ClientOptions,
     client: ipfs_kit_web::Client,
 }
 
@@ -41,19 +37,22 @@ impl Pool {
                     format!("{host}:{port}")
                 };
                 let origin = format!("{}://{authority}", if tls { "https" } else { "http" });
-                Pool::build(authority, origin, None, None, None)
+                Pool::build(authority, origin, None, ClientOptions::default())
             }
         }
     }
 
     pub fn of_socket(path: &Path) -> Result<Pool, ClientError> {
         let socket = ShortPath::of(path).map_err(|error| ClientError::file(path, &error))?;
+        let options = ClientOptions {
+            unix_socket: Some(socket.path.clone()),
+            ..ClientOptions::default()
+        };
         Pool::build(
             path.display().to_string(),
             "http://localhost".into(),
             Some(Arc::new(socket)),
-            None,
-            None,
+            options,
         )
     }
 
@@ -63,43 +62,37 @@ impl Pool {
 
     /// A pool for the same API that also trusts the certificates in a file.
     pub fn trusting(self, ca_file: &Path) -> Result<Pool, ClientError> {
-        let ca_file = Some(ca_file.to_owned());
-        Pool::build(self.authority, self.origin, self.socket, ca_file, None)
+        self.with(|options| options.ca_file = Some(ca_file.to_owned()))
     }
 
     /// A pool for the same API whose connections end soon after the link does.
     pub fn for_poor_link(self) -> Result<Pool, ClientError> {
-        let limit = Some(DEAD_AFTER);
-        Pool::build(
-            self.authority,
-            self.origin,
-            self.socket,
-            self.ca_file,
-            limit,
-        )
+        self.with(|options| options.dead_after = Some(DEAD_AFTER))
+    }
+
+    /// A pool for the same API whose connections can become WebSockets.
+    pub(super) fn for_upgrades(self) -> Result<Pool, ClientError> {
+        self.with(|options| options.is_for_upgrades = true)
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut ClientOptions)) -> Result<Pool, ClientError> {
+        change(&mut self.options);
+        Pool::build(self.authority, self.origin, self.socket, self.options)
     }
 
     fn build(
         authority: String,
         origin: String,
         socket: Option<Arc<ShortPath>>,
-        ca_file: Option<PathBuf>,
-        dead_after: Option<Duration>,
+        options: ClientOptions,
     ) -> Result<Pool, ClientError> {
-        let unix_socket = socket.as_ref().map(|socket| socket.path.clone());
-        let options = ClientOptions {
-            unix_socket,
-            ca_file: ca_file.clone(),
-            dead_after,
-            ..ClientOptions::default()
-        };
-        let client =
-            ipfs_kit_web::Client::new(options).map_err(|error| client_error(&authority, error))?;
+        let client = ipfs_kit_web::Client::new(options.clone())
+            .map_err(|error| client_error(&authority, error))?;
         Ok(Pool {
             authority,
             origin,
             socket,
-            ca_file,
+            options,
             client,
         })
     }

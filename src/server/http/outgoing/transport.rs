@@ -19,7 +19,7 @@ use crate::http::{
 };
 use ipfs_kit_base::{Kind, Tasks};
 
-use super::{ClientError, Pool};
+use super::{ClientError, Pool, WebSocket, websocket};
 
 /// The maximum size of a reply that is not streamed.
 const REPLY_LIMIT_BYTES: usize = 64 * 1024 * 1024;
@@ -140,8 +140,40 @@ impl Transport {
         Box::pin(self.exchange(request))
     }
 
+    /// Opens a WebSocket on a route, within a time limit.
+    pub async fn open_websocket(
+        &self,
+        path: &'static str,
+        limit: Option<Duration>,
+    ) -> Result<WebSocket, ClientError> {
+        let Link::Remote(pool) = &self.link else {
+            return Err(ClientError::Refused {
+                kind: Kind::Invalid,
+                message: "a node in this process has no connections; call its cluster".into(),
+            });
+        };
+
+        let mut request = self.build(ApiRequest::get(path))?;
+        websocket::ask_for_upgrade(request.headers_mut());
+        let pool = pool.clone().for_upgrades()?;
+        let response = with_limit(limit, "a response", pool.send(request)).await??;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            let status = response.status();
+            read_head(response, limit).await?;
+            return Err(unexpected_response(status, b"no WebSocket"));
+        }
+        websocket::upgrade(response).await.map_err(broken)
+    }
+
     async fn exchange(&self, api_request: ApiRequest) -> Result<Reply, ClientError> {
-        let limit = api_request.limit;
+        let (route, limit) = (api_request.path, api_request.limit);
+        let request = self.build(api_request)?;
+        let response = with_limit(limit, "a response", self.send_raw(request)).await??;
+        debug!(route, status = response.status().as_u16(), "answered");
+        read_head(response, limit).await
+    }
+
+    fn build(&self, api_request: ApiRequest) -> Result<Request<Body>, ClientError> {
         let mut request = Request::new(Body::empty());
         *request.method_mut() = api_request.method.clone();
         *request.uri_mut() = api_request.uri()?;
@@ -163,30 +195,7 @@ impl Transport {
             headers.insert(header::AUTHORIZATION, *authorization);
         }
         *request.body_mut() = api_request.body;
-
-        let response = with_limit(limit, "a response", self.send_raw(request)).await??;
-        let (head, body) = response.into_parts();
-        debug!(
-            route = api_request.path,
-            status = head.status.as_u16(),
-            "answered"
-        );
-
-        let length = head
-            .headers
-            .get(CONTENT_LENGTH)
-            .and_then(|length| length.to_str().ok()?.parse().ok());
-        let mut reply = Reply {
-            body,
-            limit,
-            length,
-        };
-        if head.status.is_success() {
-            return Ok(reply);
-        }
-
-        let body = reply.collect(ERROR_LIMIT_BYTES).await?;
-        Err(parse_error(head.status, &head.headers, &body))
+        Ok(request)
     }
 
     async fn send_raw(&self, mut request: Request<Body>) -> Result<Response<Body>, ClientError> {
@@ -203,6 +212,29 @@ impl Transport {
             Link::Remote(pool) => pool.send(request).await,
         }
     }
+}
+
+/// The body of a successful response, or the error in any other.
+async fn read_head(
+    response: Response<Body>,
+    limit: Option<Duration>,
+) -> Result<Reply, ClientError> {
+    let (head, body) = response.into_parts();
+    let length = head
+        .headers
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok()?.parse().ok());
+    let mut reply = Reply {
+        body,
+        limit,
+        length,
+    };
+    if head.status.is_success() {
+        return Ok(reply);
+    }
+
+    let body = reply.collect(ERROR_LIMIT_BYTES).await?;
+    Err(parse_error(head.status, &head.headers, &body))
 }
 
 /// Whether a refusal may be that of a route, a method or a key which the daemon does not know yet.
@@ -243,7 +275,7 @@ pub(super) fn unexpected_response(status: StatusCode, body: &[u8]) -> ClientErro
 }
 
 /// The error for a broken connection, with its chain of causes.
-fn broken(error: impl std::error::Error) -> ClientError {
+pub(super) fn broken(error: impl std::error::Error) -> ClientError {
     let mut reason = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

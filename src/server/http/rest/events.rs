@@ -1,17 +1,17 @@
 //! `/api/v2/events`: the node's events as server-sent events, as JSON lines, or over a WebSocket.
 
-use std::{convert::Infallible, time::Duration};
+use std::convert::Infallible;
 
 use axum::{
     body::Body,
     extract::{
-        State, WebSocketUpgrade,
-        ws::{CloseFrame, Message, WebSocket, close_code, rejection::WebSocketUpgradeRejection},
+        State,
+        ws::{Message, WebSocket},
     },
     http::HeaderMap,
     response::{IntoResponse, Response},
 };
-use futures::stream;
+use futures::{FutureExt, stream};
 
 use ipfs_kit_config::DEFAULT_HEARTBEAT;
 use ipfs_kit_node::{
@@ -19,12 +19,11 @@ use ipfs_kit_node::{
     events::{Encoded, Event, Reader, Topic},
 };
 
+use super::websocket::{self, End};
 use crate::http::{Caller, HttpError, Route, Scope, params::Params, serving::Daemon};
 
 /// The size limit and the buffer for a WebSocket client's messages. Clients only send pings.
 const MAX_RECEIVED_BYTES: usize = 512;
-/// Time limit for sending the frame that closes a WebSocket.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn rows() -> Vec<Route> {
     let selected = |route: Route| {
@@ -55,7 +54,7 @@ pub(super) fn rows() -> Vec<Route> {
             "/api/v2/events/ws",
             Scope::Read,
             "Follow the node's events over a WebSocket",
-            websocket,
+            over_websocket,
         ))
         .websocket()
         .note("Each text message is one event."),
@@ -132,49 +131,30 @@ async fn follow(
     Ok((headers, Body::from_stream(events)).into_response())
 }
 
-async fn websocket(
+async fn over_websocket(
     daemon: Result<Daemon, HttpError>,
     State(node): State<Node>,
     params: Params,
     caller: Caller,
-    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    request: websocket::Request,
 ) -> Result<Response, HttpError> {
-    let upgrade = upgrade
-        .map_err(|why| HttpError::usage(format!("this route is for WebSocket clients: {why}")))?;
-    let upgrade = upgrade
-        .read_buffer_size(MAX_RECEIVED_BYTES)
-        .max_frame_size(MAX_RECEIVED_BYTES)
-        .max_message_size(MAX_RECEIVED_BYTES);
-
+    let upgrade = websocket::accept(request, MAX_RECEIVED_BYTES)?;
     let reader = subscribe(&node, daemon.ok(), &params, None).await?;
-    let tasks = node.tasks().clone();
-    Ok(upgrade.on_upgrade(move |socket| async move {
-        // Boxed, so that the nested futures do not each reserve space for the socket.
-        let mut socket = Box::new(socket);
-        tasks.clone().spawn_graceful("event websocket", async move {
-            let (code, reason) = tokio::select! {
-                biased;
-                () = tasks.stopped() => (close_code::AWAY, "the daemon is stopping"),
-                () = caller.revoked() => (close_code::POLICY, "the token is no longer valid"),
-                _ = send(&mut socket, reader) => return,
-            };
-
-            let close = Message::Close(Some(CloseFrame {
-                code,
-                reason: reason.into(),
-            }));
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.send(close)).await;
-        });
+    Ok(websocket::serve(upgrade, &node, caller, |socket| {
+        send(socket, reader).boxed()
     }))
 }
 
 /// Sends events until the connection ends. The socket is also read, to answer ping and close
 /// frames.
-async fn send(socket: &mut WebSocket, mut reader: Reader) -> Option<Infallible> {
+async fn send(socket: &mut WebSocket, mut reader: Reader) -> End {
     loop {
-        tokio::select! {
-            Some(event) = reader.next() => socket.send(Message::text(&*event.json)).await.ok()?,
-            received = socket.recv() => drop(received?.ok()?),
+        let is_open = tokio::select! {
+            Some(event) = reader.next() => socket.send(Message::text(&*event.json)).await.is_ok(),
+            received = socket.recv() => matches!(received, Some(Ok(_))),
+        };
+        if !is_open {
+            return End::Lost;
         }
     }
 }

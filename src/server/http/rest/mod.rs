@@ -43,6 +43,8 @@ mod settings;
 pub mod share;
 mod table;
 pub mod task_batches;
+pub mod task_calls;
+pub mod task_connection;
 mod task_scopes;
 pub mod task_stream;
 pub mod tasks;
@@ -50,6 +52,7 @@ pub mod tier;
 pub mod uploads;
 pub mod usage;
 pub mod waits;
+mod websocket;
 pub mod why;
 
 use axum::extract::{FromRequest, Request};

@@ -5,8 +5,8 @@ use serde_json::Value;
 use ipfs_kit_ipfs::content::repo_transfer::ImportEvent;
 
 use super::{
-    cluster, cluster_config, content, doctor, jobs, members, peers, repo, task_batches,
-    task_scopes, task_stream, tasks, waits,
+    cluster, cluster_config, content, doctor, jobs, members, peers, repo, task_batches, task_calls,
+    task_connection, task_scopes, task_stream, tasks, waits,
 };
 use crate::http::route::{
     Group, Route,
@@ -361,7 +361,17 @@ fn tasks() -> Vec<Route> {
              ends within a second gets only its last line.",
         )
         .note("The tasks continue when the client leaves.")
-        .lines::<task_stream::StreamLine>(),
+        .lines::<task_calls::StreamLine>(),
+        Route::get(
+            "/api/v2/tasks/connection",
+            Tasks,
+            "Submit and follow any number of tasks over a WebSocket",
+            task_connection::open,
+        )
+        .or(Read)
+        .unaudited()
+        .websocket()
+        .note("The client sends calls, and gets the lines of `tasks/stream`."),
         Route::post(
             "/api/v2/tasks/run",
             Tasks,
@@ -369,7 +379,7 @@ fn tasks() -> Vec<Route> {
             task_scopes::run,
         )
         .note(
-            "Uses `kind`, `input` and `params` only. Replies when the task ends; the result \
+            "Uses `kind`, `input`, `params` and `args` only. Replies when the task ends; the result \
              is kept for ten minutes.",
         ),
         Route::post(
@@ -429,7 +439,7 @@ fn tasks() -> Vec<Route> {
         of_task(Route::get(
             "/api/v2/tasks/result",
             Read,
-            "Read a task's result, if a file",
+            "Read a task's result, if a file, or else its value",
             task_scopes::result,
         ))
         .duration("timeout", "Time limit; a minute by default")

@@ -6,14 +6,15 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use ipfs_kit_base::{HasKind, Kind, cbor, cid};
-use ipfs_kit_cluster::{ClusterError, TaskId, Via};
+use ipfs_kit_base::{Kind, cbor, cid};
+use ipfs_kit_cluster::{TaskValue, model::spec::args_param};
 use ipfs_kit_member::batches::{Accepted, NewTask, OrderOptions};
 use ipfs_kit_node::Node;
 
 use super::{
     Json,
-    tasks::{PeerNames, RECEIPT_TIMEOUT, TaskReply, accepted_reply},
+    task_calls::StreamError,
+    tasks::{PeerNames, RECEIPT_TIMEOUT, TaskReply, TaskReport, accepted_report, via},
 };
 use crate::http::{Caller, HttpError, access::Work};
 
@@ -38,7 +39,7 @@ pub struct BatchOrder {
 }
 
 /// One task of a batch.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchTask {
     /// The kind of task.
@@ -49,6 +50,10 @@ pub struct BatchTask {
     /// Parameters of the task.
     #[serde(default)]
     pub params: BTreeMap<String, String>,
+    /// Arguments of the task: any JSON, up to 16 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<serde_json::Value>")]
+    pub args: Option<TaskValue>,
     /// Each priority level moves the task ten turns forward in the queue.
     #[serde(default)]
     pub priority: u8,
@@ -65,11 +70,15 @@ pub struct BatchReply {
 }
 
 /// A task of a batch.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct BatchEntry {
     /// The task.
     #[serde(flatten)]
     pub task: TaskReply,
+    /// What the task has returned, as any JSON
+    #[serde(default)]
+    #[schemars(with = "Option<serde_json::Value>")]
+    pub value: Option<TaskValue>,
     /// The kind of `error`, such as `denied` or `busy`; null if the task was accepted
     #[schemars(with = "Option<String>")]
     pub error_kind: Option<Kind>,
@@ -112,11 +121,7 @@ pub(super) async fn submit(
     }
 
     let options = OrderOptions {
-        via: if order.direct {
-            Via::Direct
-        } else {
-            Via::Gossip
-        },
+        via: via(order.direct),
         timeout: order
             .timeout_ms
             .map_or(RECEIPT_TIMEOUT, Duration::from_millis),
@@ -138,7 +143,7 @@ pub(super) async fn submit(
         reply.accepted += usize::from(result.is_ok());
         let mut entry = match result {
             Ok(accepted) => accepted_entry(accepted, order.receipts, &mut names),
-            Err(error) => failed_entry(id, &error),
+            Err(error) => StreamError::of_task(id, error).into(),
         };
         entry.task.kind = Some(task.kind);
         entry.task.input = task.input;
@@ -160,6 +165,7 @@ pub(super) fn validate(
 
     let input = task.input.as_deref().map(cid::parse).transpose()?;
     let mut params = task.params.clone();
+    params.extend(task.args.clone().map(args_param));
     super::task_scopes::owners::mark(node, caller, &mut params);
     Ok(NewTask {
         kind: task.kind.clone(),
@@ -178,32 +184,37 @@ fn accepted_entry(accepted: Accepted, with_receipt: bool, names: &mut PeerNames)
         _ => None,
     };
     BatchEntry {
-        task: accepted_reply(accepted, names),
-        error_kind: None,
         receipt,
+        ..accepted_report(accepted, names).into()
     }
 }
 
-fn failed_entry(id: TaskId, error: &ClusterError) -> BatchEntry {
-    let state = match error {
-        ClusterError::Spec(_)
-        | ClusterError::Removed { .. }
-        | ClusterError::Refused {
-            kind: Kind::Invalid | Kind::Denied | Kind::Conflict | Kind::Busy,
-            ..
-        } => "refused",
-        _ => UNKNOWN_STATE,
-    };
+impl From<TaskReport> for BatchEntry {
+    fn from(report: TaskReport) -> Self {
+        BatchEntry {
+            task: report.task,
+            value: report.value,
+            ..BatchEntry::default()
+        }
+    }
+}
 
-    let task = TaskReply {
-        id: id.to_string(),
-        state: state.into(),
-        error: Some(error.to_string()),
-        ..TaskReply::default()
-    };
-    BatchEntry {
-        task,
-        error_kind: Some(error.kind()),
-        receipt: None,
+impl From<StreamError> for BatchEntry {
+    fn from(error: StreamError) -> Self {
+        let state = if error.may_be_accepted {
+            UNKNOWN_STATE
+        } else {
+            "refused"
+        };
+        BatchEntry {
+            task: TaskReply {
+                id: error.id.unwrap_or_default(),
+                state: state.into(),
+                error: Some(error.message),
+                ..TaskReply::default()
+            },
+            error_kind: Some(error.kind),
+            ..BatchEntry::default()
+        }
     }
 }

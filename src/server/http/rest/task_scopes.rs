@@ -5,12 +5,12 @@ pub(super) mod owners;
 
 use axum::{extract::State, response::Response};
 
-use ipfs_kit_cluster::model::TaskSpec;
+use ipfs_kit_cluster::model::{TaskSpec, spec::args_param};
 use ipfs_kit_node::Node;
 
 use super::{
     Json,
-    tasks::{self, OutputReply, TaskIdRequest, TaskOrder, TaskReply, TaskReport},
+    tasks::{self, OutputReply, TaskIdRequest, TaskOrder, TaskReport},
 };
 use crate::http::{Caller, HttpError, access::Work, params::Params, paths};
 
@@ -20,9 +20,10 @@ pub(super) async fn submit(
     State(node): State<Node>,
     caller: Caller,
     Json(mut order): Json<TaskOrder>,
-) -> Reply<TaskReply> {
+) -> Reply<TaskReport> {
     caller.check_start(&work_of_order(&order))?;
     resolve_inputs(&node, &caller, order.input.iter_mut().collect()).await?;
+    order.params.extend(order.args.take().map(args_param));
     owners::mark(&node, &caller, &mut order.params);
     tasks::submit(node, order).await
 }
@@ -31,9 +32,10 @@ pub(super) async fn run(
     node: State<Node>,
     caller: Caller,
     Json(mut order): Json<TaskOrder>,
-) -> Reply<TaskReply> {
+) -> Reply<TaskReport> {
     caller.check_start(&work_of_order(&order))?;
     resolve_inputs(&node, &caller, order.input.iter_mut().collect()).await?;
+    order.params.extend(order.args.take().map(args_param));
     tasks::run(node, Json(order)).await
 }
 

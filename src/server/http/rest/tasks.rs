@@ -1,22 +1,26 @@
 //! `/api/v2/tasks`: submits, lists, follows and cancels tasks, and reads their results.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    time::Duration,
-};
+mod model;
+mod reports;
+
+use std::time::Duration;
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::TryStreamExt;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use ipfs_kit_base::{HasKind, Kind, PeerId, Role, cid};
+use ipfs_kit_base::{HasKind, Kind, cid};
 use ipfs_kit_cluster::{
-    FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput,
-    TaskRecord, TaskState, Via, model::handlers,
+    FailedAttempt, Fence, MemberFit, TaskExplanation, TaskId, TaskOutput, TaskRecord, TaskState,
+    Via,
 };
-use ipfs_kit_member::batches::{Accepted, NewTask, OrderOptions};
+use ipfs_kit_member::batches::{NewTask, OrderOptions};
 use ipfs_kit_node::Node;
+
+pub use model::{
+    ExplainReply, FailureReply, FitReply, OutputReply, TaskIdRequest, TaskOrder, TaskPage,
+    TaskReply, TaskReport, TaskRequest, TasksReply,
+};
+pub(super) use reports::{PeerNames, accepted_report, receipt_report};
 
 use super::{Json, invalid_cursor, task_scopes::owners};
 use crate::http::{
@@ -28,235 +32,12 @@ use crate::http::{
 /// Default time limit for a receipt.
 pub(super) const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The request body of `POST /api/v2/tasks`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TaskRequest {
-    /// The kind of task.
-    pub kind: String,
-    /// CID of the input.
-    #[serde(default)]
-    pub input: Option<String>,
-    /// Parameters of the task.
-    #[serde(default)]
-    pub params: BTreeMap<String, String>,
-    /// Sends the task to a master instead of publishing it.
-    #[serde(default)]
-    pub direct: bool,
-    /// Time limit for the receipt, in milliseconds.
-    #[serde(default)]
-    pub timeout_ms: Option<u64>,
-}
+type Reply = Result<axum::Json<TaskReport>, HttpError>;
 
-/// The request body of `POST /api/v2/tasks` with all its fields; a superset of [`TaskRequest`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
-pub struct TaskOrder {
-    /// The kind of task.
-    pub kind: String,
-    /// CID of the input.
-    pub input: Option<String>,
-    /// Parameters of the task.
-    pub params: BTreeMap<String, String>,
-    /// Sends the task to a master instead of publishing it.
-    pub direct: bool,
-    /// Time limit for the receipt, in milliseconds.
-    pub timeout_ms: Option<u64>,
-    /// Each priority level moves the task ten turns forward in the queue. Older nodes know only 0,
-    /// which is omitted.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub priority: u8,
-    /// How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies
-    /// `direct`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub wait_ms: Option<u64>,
+/// How a request with the key `direct` submits.
+pub(super) fn via(is_direct: bool) -> Via {
+    if is_direct { Via::Direct } else { Via::Gossip }
 }
-
-fn is_zero(priority: &u8) -> bool {
-    *priority == 0
-}
-
-/// A task; fields that are not known yet are null.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct TaskReply {
-    /// Task ID
-    pub id: String,
-    /// `pending`, `assigned`, `running`, `completed`, `failed`, `cancelled` or `timed_out`
-    pub state: String,
-    /// Kind of task
-    pub kind: Option<String>,
-    /// CID of the input
-    pub input: Option<String>,
-    /// Peer ID of the task's current or last worker
-    pub worker: Option<String>,
-    /// CID of the result
-    pub result: Option<String>,
-    /// Why the task failed
-    pub error: Option<String>,
-    /// How many times the task was assigned to a worker
-    pub attempts: Option<u32>,
-    /// Fencing token of the last attempt, `EPOCH.INDEX`; that of a later attempt is greater
-    pub fence: Option<String>,
-    /// Raft log index at which the task was accepted
-    pub accepted_index: Option<u64>,
-    /// Peer ID of the master that signed the acceptance receipt
-    pub accepted_by: Option<String>,
-    /// Raft log index of the task's outcome
-    pub outcome_index: Option<u64>,
-    /// Peer ID of the master that signed the outcome receipt
-    pub outcome_by: Option<String>,
-}
-
-/// [`TaskReply`] with fields of later versions.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct TaskReport {
-    /// The task.
-    #[serde(flatten)]
-    pub task: TaskReply,
-    /// Why the task is not done yet, and which command helps; only `task status` asks for it
-    #[serde(default)]
-    pub waiting: Option<String>,
-    /// Raft log index of the task's last change; null while only its receipt is known
-    #[serde(default)]
-    pub changed_index: Option<u64>,
-    /// Time of the last change, in milliseconds since 1970
-    #[serde(default)]
-    pub changed_ms: Option<u64>,
-    /// Time of acceptance, in milliseconds since 1970
-    #[serde(default)]
-    pub accepted_ms: Option<u64>,
-    /// Deadline after which the task times out, in milliseconds since 1970
-    #[serde(default)]
-    pub expires_ms: Option<u64>,
-    /// Peer ID of the node that submitted the task; null while only its receipt is known
-    #[serde(default)]
-    pub author: Option<String>,
-    /// The task's requirements for a worker, such as `gpu` or `cores=4`
-    #[serde(default)]
-    pub needs: Vec<String>,
-}
-
-impl From<TaskReply> for TaskReport {
-    fn from(task: TaskReply) -> Self {
-        TaskReport {
-            task,
-            ..TaskReport::default()
-        }
-    }
-}
-
-impl From<TaskRecord> for TaskReport {
-    fn from(record: TaskRecord) -> Self {
-        TaskReport {
-            waiting: None,
-            changed_index: Some(record.changed_index),
-            changed_ms: Some(record.changed_ms),
-            accepted_ms: Some(record.accepted_ms),
-            expires_ms: Some(record.spec.not_after_ms),
-            author: Some(record.spec.author.to_string()),
-            needs: handlers::own_needs(&record.spec.params),
-            task: record_reply(record),
-        }
-    }
-}
-
-/// The request body of the routes that name a task.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TaskIdRequest {
-    /// The task's id.
-    pub id: String,
-}
-
-/// A page of tasks.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct TasksReply {
-    /// The tasks.
-    pub tasks: Vec<TaskReply>,
-    /// The cursor of the next page; null on the last.
-    pub next: Option<String>,
-}
-
-/// A page of tasks, with their times and needs.
-#[derive(Serialize, JsonSchema)]
-pub struct TaskPage {
-    /// The tasks.
-    tasks: Vec<TaskReport>,
-    /// The cursor of the next page; null on the last.
-    next: Option<String>,
-}
-
-/// A chunk of the output of a task's last attempt.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct OutputReply {
-    /// The attempt's fencing token; none before the first attempt.
-    pub attempt: Option<String>,
-    /// Peer id of the attempt's worker.
-    pub worker: Option<String>,
-    /// The text; invalid UTF-8 is replaced.
-    pub text: String,
-    /// The offset of the text: greater than the requested one when the bytes between are no longer
-    /// kept.
-    #[serde(default)]
-    pub offset: u64,
-    /// The offset to request next.
-    pub next: u64,
-    /// How many bytes the attempt has printed by now.
-    pub printed: u64,
-    /// Whether the task has not ended, so that more may follow.
-    pub running: bool,
-}
-
-/// Why a task runs on its worker, or why it is not running.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ExplainReply {
-    /// Task ID
-    pub id: String,
-    /// The task's state, as in `task status`
-    pub state: String,
-    /// Why the task runs on its worker, or why it is not running
-    pub reason: String,
-    /// For a pending task: all members, and whether each can take it
-    pub members: Vec<FitReply>,
-    /// The failed attempts, oldest first
-    #[serde(default)]
-    pub failures: Vec<FailureReply>,
-}
-
-/// An attempt that failed.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct FailureReply {
-    /// Peer ID of the member that ran the attempt
-    pub worker: String,
-    /// When the attempt was assigned, in milliseconds since 1970
-    pub assigned_ms: u64,
-    /// When the attempt ended, in milliseconds since 1970
-    pub ended_ms: u64,
-    /// Why the attempt failed
-    pub error: String,
-}
-
-/// Whether a member can take a task.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct FitReply {
-    /// Peer ID of the member
-    pub peer: String,
-    /// `master` or `worker`
-    #[schemars(with = "String")]
-    pub role: Role,
-    /// Whether the member can take the task, or why not
-    pub note: String,
-}
-
-type Reply = Result<axum::Json<TaskReply>, HttpError>;
 
 /// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has
 /// ended.
@@ -266,11 +47,6 @@ pub(super) async fn submit(node: Node, request: TaskOrder) -> Reply {
     }
 
     let input = request.input.as_deref().map(cid::parse).transpose()?;
-    let via = if request.direct {
-        Via::Direct
-    } else {
-        Via::Gossip
-    };
     let limit = request
         .timeout_ms
         .map_or(RECEIPT_TIMEOUT, Duration::from_millis);
@@ -285,7 +61,7 @@ pub(super) async fn submit(node: Node, request: TaskOrder) -> Reply {
             limit,
             wait,
         );
-        return Ok(axum::Json(record_reply(record.await?)));
+        return Ok(axum::Json(record.await?.into()));
     }
 
     let new = NewTask {
@@ -295,14 +71,14 @@ pub(super) async fn submit(node: Node, request: TaskOrder) -> Reply {
         priority: request.priority,
     };
     let order = cluster
-        .order(vec![new], OrderOptions::new(via, limit))
+        .order(vec![new], OrderOptions::new(via(request.direct), limit))
         .await?;
     let (_, accepted) = order.finish().await.remove(0);
 
-    let mut task = accepted_reply(accepted?, &mut PeerNames::default());
-    task.kind = Some(request.kind);
-    task.input = input.map(|c| c.to_string());
-    Ok(axum::Json(task))
+    let mut report = accepted_report(accepted?, &mut PeerNames::default());
+    report.task.kind = Some(request.kind);
+    report.task.input = input.map(|c| c.to_string());
+    Ok(axum::Json(report))
 }
 
 /// Runs a task on this node alone; replies when it has ended.
@@ -324,8 +100,10 @@ pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Re
         worker: Some(node.peer_id().to_string()),
         ..TaskReply::default()
     };
+    let mut value = None;
     match outcome {
         Ok(output) => {
+            value = output.value;
             reply.state = TaskState::Completed.to_string();
             reply.result = output.cid.map(|cid| cid.to_string());
         }
@@ -334,7 +112,10 @@ pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Re
             reply.error = Some(error.to_string());
         }
     }
-    Ok(axum::Json(reply))
+    Ok(axum::Json(TaskReport {
+        value,
+        ..reply.into()
+    }))
 }
 
 /// Waits for a task's outcome receipt.
@@ -347,10 +128,10 @@ pub(super) async fn wait(State(node): State<Node>, caller: Caller, params: Param
     let may_read = record.is_none_or(|record| owners::may_read(&node, &caller, &record.spec));
 
     match cluster.wait_outcome(id, limit).await {
-        Ok(receipt) if may_read => Ok(axum::Json(receipt_reply(&receipt))),
+        Ok(receipt) if may_read => Ok(axum::Json(receipt_report(&receipt))),
         Ok(_) => {
             let record = cluster.ended_task(id).await?;
-            Ok(axum::Json(owners::report(&node, &caller, record).task))
+            Ok(axum::Json(owners::report(&node, &caller, record)))
         }
         Err(error) => {
             let waits = if error.kind() == Kind::Timeout && may_read {
@@ -512,7 +293,7 @@ pub async fn retry(
         .cluster
         .retry_task(parse_id(&request.id)?, limit)
         .await?;
-    Ok(axum::Json(receipt_reply(&submitted.accepted).into()))
+    Ok(axum::Json(receipt_report(&submitted.accepted)))
 }
 
 /// Explains why a task runs on its worker, or why it is not running.
@@ -627,9 +408,14 @@ fn wait_timeout(params: &Params) -> Result<Duration, HttpError> {
     ))
 }
 
-/// The bytes of a task's result.
+/// The bytes of a task's result, or else its value.
 pub async fn result(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
     let task = node.online()?.cluster.task(id(&params)?).await?;
+    if let (None, Some(value)) = (task.result, &task.value) {
+        let json = futures::stream::iter([Ok(reply::line(value))]);
+        return reply::stream(StreamType::Bytes, params.trailers, Box::pin(json)).await;
+    }
+
     let missing = || {
         HttpError::new(
             Kind::NotFound,
@@ -660,87 +446,4 @@ pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
 pub(super) fn parse_id(text: &str) -> Result<TaskId, HttpError> {
     text.parse::<TaskId>()
         .map_err(|error| HttpError::invalid(error.to_string()))
-}
-
-/// The texts of peer ids, which take long to make. The tasks of a reply name the same few.
-#[derive(Default)]
-pub(super) struct PeerNames(HashMap<PeerId, String>);
-
-impl PeerNames {
-    fn of(&mut self, peer: PeerId) -> String {
-        let name = self.0.entry(peer).or_insert_with(|| peer.to_string());
-        name.clone()
-    }
-}
-
-pub(super) fn accepted_reply(accepted: Accepted, names: &mut PeerNames) -> TaskReply {
-    let (accepted, outcome) = match accepted {
-        Accepted::Record(record) => return named_record_reply(*record, names),
-        Accepted::Receipts { accepted, outcome } => (accepted, outcome),
-    };
-
-    let latest = outcome.as_ref().unwrap_or(&accepted);
-    let mut reply = body_reply(latest.body(), latest.signer(), names);
-    if let ReceiptBody::Accepted { log_index, .. } = accepted.body() {
-        reply.accepted_index = Some(*log_index);
-        reply.accepted_by = Some(names.of(accepted.signer()));
-    }
-    reply
-}
-
-pub(super) fn receipt_reply(receipt: &Receipt) -> TaskReply {
-    let signer = receipt.certificate.peer;
-    body_reply(&receipt.body, signer, &mut PeerNames::default())
-}
-
-fn body_reply(body: &ReceiptBody, signer: PeerId, names: &mut PeerNames) -> TaskReply {
-    let signer = Some(names.of(signer));
-    match body {
-        ReceiptBody::Accepted { task, log_index } => TaskReply {
-            id: task.to_string(),
-            state: TaskState::Pending.to_string(),
-            accepted_index: Some(*log_index),
-            accepted_by: signer,
-            ..TaskReply::default()
-        },
-        ReceiptBody::Outcome {
-            task,
-            state,
-            result,
-            worker,
-            error,
-            log_index,
-        } => TaskReply {
-            id: task.to_string(),
-            state: state.to_string(),
-            worker: worker.map(|peer| names.of(peer)),
-            result: result.map(|c| c.to_string()),
-            error: error.clone(),
-            outcome_index: Some(*log_index),
-            outcome_by: signer,
-            ..TaskReply::default()
-        },
-    }
-}
-
-fn record_reply(record: TaskRecord) -> TaskReply {
-    named_record_reply(record, &mut PeerNames::default())
-}
-
-fn named_record_reply(record: TaskRecord, names: &mut PeerNames) -> TaskReply {
-    TaskReply {
-        id: record.id.to_string(),
-        state: record.state.to_string(),
-        kind: Some(record.spec.kind),
-        input: record.spec.input.map(|c| c.to_string()),
-        worker: record.worker.map(|peer| names.of(peer)),
-        result: record.result.map(|c| c.to_string()),
-        error: record.error,
-        attempts: Some(record.attempts),
-        fence: record.fence.map(|fence| fence.to_string()),
-        accepted_index: Some(record.accepted_index),
-        accepted_by: None,
-        outcome_index: record.state.is_final().then_some(record.changed_index),
-        outcome_by: None,
-    }
 }

@@ -187,6 +187,10 @@ impl Route {
         v1.into_iter().chain([self.path.to_owned()])
     }
 
+    pub(crate) fn is_websocket(&self) -> bool {
+        matches!(self.replies[..], [ReplyBody::WebSocket])
+    }
+
     /// The route's scopes as text, such as `read or tasks`.
     pub(crate) fn scope_text(&self) -> String {
         if self.is_public {

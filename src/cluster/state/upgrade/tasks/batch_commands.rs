@@ -205,7 +205,11 @@ impl EntryContext<'_, '_> {
             let output = outputs.get(&position).copied();
             if output.is_some() || running & bit(position) == 0 {
                 let (result, bytes) = output.unwrap_or_default();
-                let outcome = Outcome::Success { result, bytes };
+                let outcome = Outcome::Success {
+                    result,
+                    bytes,
+                    value: None,
+                };
                 replies.push(self.complete(&task, fence, node, &outcome, &[node])?);
                 continue;
             }

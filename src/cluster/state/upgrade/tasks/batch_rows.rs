@@ -400,7 +400,17 @@ impl Batch {
                 record.result_bytes = bytes;
                 record.changed_index = index;
                 record.changed_ms = time_ms;
-                last_report = Some((fence, digest(node, &Outcome::Success { result, bytes })));
+                last_report = Some((
+                    fence,
+                    digest(
+                        node,
+                        &Outcome::Success {
+                            result,
+                            bytes,
+                            value: None,
+                        },
+                    ),
+                ));
             }
         }
 

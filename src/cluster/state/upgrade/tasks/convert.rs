@@ -76,6 +76,7 @@ pub(super) fn into_runs(rows: Vec<TaskRow>, number: u16, paused_ms: u64) -> Vec<
                 not_before_ms: record.not_before_ms,
                 tried: row.tried,
                 failures: row.failures,
+                value: None,
             },
         }
     };

@@ -140,7 +140,12 @@ impl<R: StateRead> Packer<'_, R> {
                 task,
                 fence,
                 node,
-                outcome: Outcome::Success { result, bytes },
+                outcome:
+                    Outcome::Success {
+                        result,
+                        bytes,
+                        value: None,
+                    },
                 ref holders,
             } if is_first_step && (result.is_none() || *holders == [node]) => {
                 let running = |batch: &Batch| batch.running(node, fence);

@@ -328,7 +328,7 @@ impl EntryContext<'_, '_> {
         }
 
         match outcome {
-            Outcome::Success { result, bytes } => {
+            Outcome::Success { result, bytes, .. } => {
                 if result.is_some() && self.meta.pins >= MAX_PINS {
                     return Ok(pin_limit_reached());
                 }

@@ -92,6 +92,19 @@ impl AuditLog {
         }
     }
 
+    /// The log for the messages of a WebSocket.
+    pub(super) fn of_messages(
+        self: &Arc<Self>,
+        route: &'static Route,
+        remote: Option<Remote>,
+    ) -> MessageLog {
+        MessageLog {
+            log: self.clone(),
+            route,
+            remote,
+        }
+    }
+
     /// Waits for the disk if many lines are unwritten.
     pub(super) async fn catch_up(self: &Arc<Self>) {
         let is_behind = self.pending.lock().len() > MAX_PENDING_BYTES;
@@ -189,6 +202,28 @@ struct Line<'a> {
     status: Option<u16>,
 }
 
+impl<'a> Line<'a> {
+    /// A line without a subject or a status.
+    fn now(route: &'a Route, caller: &'a Caller, remote: Option<Remote>) -> Self {
+        Line {
+            time: format!(
+                "{:.3}",
+                Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()
+            ),
+            token: caller.name(),
+            from: match remote {
+                Some(Remote::Tcp { address, .. }) => address.ip().to_canonical().to_string(),
+                Some(Remote::Unix { .. }) => "socket".into(),
+                None => "process".into(),
+            },
+            method: route.method.as_str(),
+            path: route.path.into(),
+            subject: Map::new(),
+            status: None,
+        }
+    }
+}
+
 impl Entry {
     /// Logs the request with the status of its response.
     pub(super) fn end(mut self, status: StatusCode) {
@@ -208,21 +243,38 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let line = Line {
-            time: format!(
-                "{:.3}",
-                Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()
-            ),
-            token: self.caller.name(),
-            from: match self.remote {
-                Some(Remote::Tcp { address, .. }) => address.ip().to_canonical().to_string(),
-                Some(Remote::Unix { .. }) => "socket".into(),
-                None => "process".into(),
-            },
-            method: self.route.method.as_str(),
             path: subject::text(self.uri.path()),
             subject: self.subject(),
             status: self.status.map(|status| status.as_u16()),
+            ..Line::now(self.route, &self.caller, self.remote)
         };
         self.log.push(&crate::http::reply::line(&line));
+    }
+}
+
+/// Logs the messages of one WebSocket. They have no status.
+#[derive(Clone)]
+pub(super) struct MessageLog {
+    log: Arc<AuditLog>,
+    route: &'static Route,
+    remote: Option<Remote>,
+}
+
+impl MessageLog {
+    pub(super) fn record(
+        &self,
+        caller: &Caller,
+        what: &str,
+        items: impl ExactSizeIterator<Item = Value>,
+    ) {
+        let line = Line {
+            subject: subject::of_list(what, items),
+            ..Line::now(self.route, caller, self.remote)
+        };
+        self.log.push(&crate::http::reply::line(&line));
+    }
+
+    pub(super) async fn catch_up(&self) {
+        self.log.catch_up().await;
     }
 }

@@ -21,8 +21,8 @@ const SUBJECTS: &[&str] = &[
     "kubo_folder", "max_copies", "member", "method", "min_copies", "name", "over", "owner", "path",
     "peer", "pin-name", "pins", "private", "program", "proposal", "push", "records", "recursive",
     "reduce", "reference", "remove", "replication", "replication-max", "replication-min",
-    "revision", "role", "scopes", "service", "stages", "status", "then", "tier", "to", "to-files",
-    "version",
+    "revision", "role", "scopes", "service", "stages", "status", "tasks", "then", "tier", "to",
+    "to-files", "version",
 ];
 /// The options that may repeat. For the others, handlers read only the last value.
 const REPEATED: [&str; 2] = ["cid", "status"];
@@ -78,6 +78,16 @@ pub(super) fn of(
         subject.insert("arg".into(), args.into());
     }
     subject
+}
+
+/// The `subject` of a message that has a list of `what`. Only the items that are logged are made.
+pub(super) fn of_list(
+    what: &str,
+    items: impl ExactSizeIterator<Item = Value>,
+) -> Map<String, Value> {
+    let count = items.len();
+    let items = list(items.map(|item| abridged(&item, MAX_DEPTH - 1)), count);
+    Map::from_iter([(what.to_owned(), items.into())])
 }
 
 /// Redacts and truncates a string.

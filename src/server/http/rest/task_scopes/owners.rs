@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use ipfs_kit_cluster::{TaskId, TaskRecord, TaskSpec, model::spec::SUBMITTER};
+use ipfs_kit_cluster::{
+    TaskId, TaskRecord, TaskSpec,
+    model::{needs::NEEDS, spec::SUBMITTER},
+};
 use ipfs_kit_node::Node;
 
 use crate::http::{Caller, HttpError, Scope, rest::tasks::TaskReport};
@@ -81,7 +84,9 @@ pub(crate) async fn record_to_check(
 pub(crate) fn report(node: &Node, caller: &Caller, mut record: TaskRecord) -> TaskReport {
     if !may_read(node, caller, &record.spec) {
         record.spec.input = None;
+        record.spec.params.retain(|name, _| name == NEEDS);
         record.result = None;
+        record.value = None;
         record.error = record.error.map(|_| HIDDEN_ERROR.into());
     }
     record.into()

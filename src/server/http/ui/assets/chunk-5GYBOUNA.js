@@ -1,1 +1,0 @@
-import{b as t}from"./chunk-ZMMSVPRA.js";import{c as m}from"./chunk-FW3NF4I6.js";import{i}from"./chunk-P7AGDCIL.js";import{b as o,m as r}from"./chunk-ZGJG2R65.js";function d({peer:e}){let{can:f,role:s}=i(),{nameOf:n}=m();return s?f("read")?r("a",{href:t("members",{id:e}),children:n(e)}):r(o,{children:n(e)}):r(o,{children:"this node"})}export{d as a};

@@ -1,1 +1,0 @@
-import{a,b}from"./chunk-T6WI2Y5T.js";import"./chunk-JFKKKAHZ.js";import"./chunk-FW3NF4I6.js";import"./chunk-P7AGDCIL.js";import"./chunk-7ZY3ESG6.js";import"./chunk-BJA3WLRZ.js";import"./chunk-ZGJG2R65.js";import"./chunk-OOJM4CTU.js";export{b as Network,a as useDoctor};
