@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::Instant;
+use futures::future::OptionFuture;
+use tokio::{sync::oneshot, time::Instant};
 
 use ipfs_kit_base::time;
 use ipfs_kit_cluster::{
@@ -20,9 +21,6 @@ use super::{
     coalesce::{Batches, Outgoing},
     submit::call_master,
 };
-
-/// How long submissions are collected for the next call, under load.
-pub(super) const LINGER_DELAY: Duration = Duration::from_millis(1);
 
 /// How a spec is sent to a master.
 #[derive(Clone, Copy)]
@@ -44,16 +42,28 @@ pub(super) fn enqueue(author: &Submitter, specs: Vec<Outgoing<Call>>) {
 
 /// Sends queued specs until the membership ends.
 pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Call>) {
-    while let Some(batches) = queue.next(|call| call.wait_ms).await {
+    let mut last = None;
+    while let Some(batches) = queue
+        .next(|call| call.wait_ms, OptionFuture::from(last.take()))
+        .await
+    {
         for batch in batches {
-            let sending = send(author.clone(), batch);
+            let (answered, answer) = oneshot::channel();
+            last = Some(answer);
+            let sending = send(author.clone(), batch, answered);
             author.link.tasks.spawn("batch of tasks", sending);
         }
     }
 }
 
 /// Sends one batch. The master responds when the first task ends, so this asks again for the rest.
-async fn send(author: Arc<Submitter>, mut batch: Vec<Outgoing<Call>>) {
+/// `answered` is dropped with the first response.
+async fn send(
+    author: Arc<Submitter>,
+    mut batch: Vec<Outgoing<Call>>,
+    answered: oneshot::Sender<()>,
+) {
+    let mut answered = Some(answered);
     let began = time::timer_now();
     let wait_ms = batch[0].way.wait_ms;
     let deadline = batch.iter().map(|it| it.way.deadline).min();
@@ -69,6 +79,7 @@ async fn send(author: Arc<Submitter>, mut batch: Vec<Outgoing<Call>>) {
     let error = loop {
         let before = batch.len();
         let response = call(&author.link, request, limit).await;
+        answered.take();
         if let Err(error) = response.and_then(|response| deliver(&author, &mut batch, response)) {
             break error;
         }

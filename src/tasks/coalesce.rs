@@ -1,10 +1,14 @@
 //! A queue that joins concurrent submissions into batches. A single one passes without delay.
+//!
+//! A message costs every master as much as dozens of tasks in it. So while the last one awaits its
+//! answer, further specs wait too, unless they fill a batch.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 
+use ipfs_kit_base::time;
 use ipfs_kit_cluster::model::{
     TaskId, TaskSpec,
     batch::{self, Item},
@@ -12,11 +16,8 @@ use ipfs_kit_cluster::model::{
 
 use super::board::Address;
 
-/// The number of simultaneous submissions that counts as load. Two do not: one task has two
-/// receipts.
-const LOAD_THRESHOLD: usize = 3;
-/// With this many items a message has paid for itself.
-const WORTHWHILE_ITEMS: usize = 32;
+/// How long specs wait for the answer to the last message, from its start.
+const MAX_DELAY: Duration = Duration::from_millis(10);
 /// The maximum number of submissions that are joined.
 const MAX_JOINED: usize = 256;
 /// The maximum number of submissions in the queue.
@@ -24,11 +25,6 @@ const MAX_QUEUED: usize = 4_096;
 /// The history keeps a batch until its last deadline, so its tasks have theirs in the same span of
 /// this many milliseconds.
 const DEADLINE_SPAN_MS: u64 = 60_000;
-
-/// Whether to wait for more after a message into which `joined` submissions have put `items`.
-pub(super) fn is_worth_lingering(joined: usize, items: usize) -> bool {
-    joined >= LOAD_THRESHOLD && items < WORTHWHILE_ITEMS
-}
 
 /// A spec of this member on its way to the masters. `W` says how it is sent.
 pub(super) struct Outgoing<W> {
@@ -61,13 +57,12 @@ impl<W> Queue<W> {
         rejected.map(|error| error.into_inner()).unwrap_or_default()
     }
 
-    /// The receiving end, which pauses for `linger` after many small submissions.
-    pub(crate) fn batches(&self, linger: Duration) -> Batches<W> {
+    /// The receiving end.
+    pub(crate) fn batches(&self) -> Batches<W> {
         let receiver = self.receiver.lock().take();
         Batches {
             receiver: receiver.expect("a membership starts one reader"),
-            linger,
-            is_loaded: false,
+            due: time::timer_now(),
         }
     }
 }
@@ -75,31 +70,33 @@ impl<W> Queue<W> {
 /// The receiving end of a [`Queue`].
 pub(super) struct Batches<W> {
     receiver: mpsc::Receiver<Vec<Outgoing<W>>>,
-    linger: Duration,
-    is_loaded: bool,
+    /// When specs stop waiting for the last message.
+    due: Instant,
 }
 
 impl<W> Batches<W> {
     /// The queued specs whose callers still wait, in batches whose ways have the same `key`.
+    /// `answered` ends when the last batches have got an answer.
     pub(crate) async fn next<K: Ord>(
         &mut self,
         key: impl Fn(&W) -> K,
+        answered: impl Future,
     ) -> Option<Vec<Vec<Outgoing<W>>>> {
-        if self.is_loaded {
-            tokio::time::sleep(self.linger).await;
-        }
         let mut specs = self.receiver.recv().await?;
+        let mut answered = pin!(tokio::time::timeout_at(self.due, answered));
+        while specs.len() < batch::MAX_ITEMS {
+            tokio::select! {
+                biased;
+                _ = &mut answered => break,
+                Some(more) = self.receiver.recv() => specs.extend(more),
+            }
+        }
 
         // Lets the requests that have arrived already reach the queue.
         tokio::task::yield_now().await;
-        let mut joined = 1;
-        while joined < MAX_JOINED
-            && let Ok(more) = self.receiver.try_recv()
-        {
-            specs.extend(more);
-            joined += 1;
-        }
-        self.is_loaded = is_worth_lingering(joined, specs.len());
+        let queued = std::iter::from_fn(|| self.receiver.try_recv().ok());
+        specs.extend(queued.take(MAX_JOINED).flatten());
+        self.due = time::timer_now() + MAX_DELAY;
 
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for outgoing in specs.into_iter().filter(|it| it.address.is_open()) {

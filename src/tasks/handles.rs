@@ -78,12 +78,12 @@ impl Submitter {
 
     /// Sends queued specs, and releases the inputs of ended tasks, until the membership ends.
     pub fn start(self: &Arc<Self>) {
-        let specs = self.publications.batches(publisher::LINGER_DELAY);
+        let specs = self.publications.batches();
         self.link
             .tasks
             .spawn("own task specs", publisher::run(self.clone(), specs));
 
-        let calls = self.calls.batches(batch_calls::LINGER_DELAY);
+        let calls = self.calls.batches();
         self.link
             .tasks
             .spawn("own task calls", batch_calls::run(self.clone(), calls));

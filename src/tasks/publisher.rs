@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::OptionFuture;
+
 use ipfs_kit_base::{PeerId, backoff::Backoff, random};
 use ipfs_kit_cluster::{
     link::Link,
@@ -12,15 +14,12 @@ use ipfs_kit_net::NetError;
 
 use super::{
     Submitter,
-    board::News,
+    board::{News, Watch},
     coalesce::{Batches, Outgoing},
     leader::{LeaderMsg, Source, Submission},
     topics::{Payload, batches_topic, pack_batch, tasks_topic},
 };
 
-/// How long specs are collected for the next message, under load. Each message costs every master
-/// a signature check.
-pub(super) const LINGER_DELAY: Duration = Duration::from_millis(4);
 /// The backoff between publications of the same spec.
 const REPUBLISH_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
@@ -50,7 +49,16 @@ pub(super) fn enqueue(author: &Submitter, specs: Vec<Outgoing<Reach>>) {
 
 /// Publishes queued specs until the membership ends.
 pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Reach>) {
-    while let Some(batches) = queue.next(|reach| *reach).await {
+    let mut last = None::<Watch>;
+    loop {
+        let answered = OptionFuture::from(last.as_ref().map(|watch| watch.inbox.next()));
+        let Some(batches) = queue.next(|reach| *reach, answered).await else {
+            return;
+        };
+
+        last = batches
+            .last()
+            .map(|batch| author.board.watch(vec![batch[0].task]));
         for batch in batches {
             let sent = publish_batch(&author, &batch).await;
             if let Err(error) = &sent {

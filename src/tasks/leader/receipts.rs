@@ -15,9 +15,7 @@ use ipfs_kit_cluster::{
 };
 
 use crate::{
-    Submitter,
-    coalesce::is_worth_lingering,
-    publisher,
+    Submitter, publisher,
     topics::{Payload, own_receipts_topic, pack_batch, receipts_topic, refusals_topic},
 };
 
@@ -27,6 +25,10 @@ const MAX_QUEUED: usize = 4_096;
 const MAX_JOINED: usize = 64;
 /// How long notices are collected for the next message, while many small ones arrive.
 const LINGER_DELAY: Duration = Duration::from_millis(2);
+/// The number of simultaneous notices that counts as load. Two do not: one task has two receipts.
+const LOAD_THRESHOLD: usize = 3;
+/// With this many receipts a message has paid for itself.
+const WORTHWHILE_ITEMS: usize = 32;
 
 /// An answer to the published specs of an author.
 pub(super) enum Notice {
@@ -51,12 +53,12 @@ async fn run(submitter: Arc<Submitter>, mut queue: mpsc::Receiver<Notice>) {
             Notice::Receipts(_, _, bodies) => bodies.len(),
             Notice::Refusal(..) => 1,
         };
-        let items = due.iter().map(count).sum();
+        let items: usize = due.iter().map(count).sum();
 
         if let Err(e) = publish(&submitter, std::mem::take(&mut due)).await {
             debug!("failed to publish receipts: {e}");
         }
-        if is_worth_lingering(joined, items) {
+        if joined >= LOAD_THRESHOLD && items < WORTHWHILE_ITEMS {
             tokio::time::sleep(LINGER_DELAY).await;
         }
     }

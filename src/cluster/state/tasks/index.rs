@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use super::{
     Batch, BatchId, Positions, Run, Specs,
     batch::{SPECS, SpecsRow, progress_key},
+    places::Places,
 };
 use crate::{
     model::TaskId,
@@ -29,9 +30,6 @@ use crate::{
 const CACHED_BATCHES: u64 = 251;
 /// Rows per read while the index is built.
 const PAGE_ROWS: usize = 256;
-
-/// The first bytes of each task's id, with its batch.
-type Places = BTreeSet<(u64, BatchId)>;
 
 fn start_of(task: &TaskId) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| task.0[at]))
@@ -56,19 +54,21 @@ impl fmt::Debug for TaskIndex {
 }
 
 fn read_places(tables: &dyn StateRead) -> Result<Places, StateError> {
-    let mut places = Vec::new();
+    let mut places = Places::default();
     let mut from = vec![SPECS];
     loop {
         let rows = tables.range(TASK_STATES, &from, Some(&[SPECS + 1]), PAGE_ROWS)?;
         let Some((last, _)) = rows.last() else {
-            return Ok(Places::from_iter(places));
+            return Ok(places);
         };
         from = next_key(last);
 
         for (key, value) in &rows {
             let batch = BatchId::of_key(key)?;
             let row: SpecsRow = records::decode(TASK_STATES, value)?;
-            places.extend(row.ids().map(|task| (start_of(&task), batch)));
+            for task in row.ids() {
+                places.insert(start_of(&task), batch);
+            }
         }
     }
 }
@@ -97,9 +97,11 @@ impl TaskIndex {
         batch: &Arc<Specs>,
         tasks: Positions,
     ) -> Result<(), StateError> {
-        let places = tasks.iter().map(|at| (start_of(&batch.ids[at]), batch.id));
-        self.places(tables)?.write().extend(places);
         self.cache(batch);
+        let mut places = self.places(tables)?.write();
+        for at in tasks.iter() {
+            places.insert(start_of(&batch.ids[at]), batch.id);
+        }
         Ok(())
     }
 
@@ -114,7 +116,7 @@ impl TaskIndex {
         let mut places = places.write();
         for start in batch.ids.iter().map(start_of) {
             if !needed.contains(&start) {
-                places.remove(&(start, batch.id));
+                places.remove(start, batch.id);
             }
         }
     }
@@ -157,11 +159,8 @@ impl TaskIndex {
         tables: &dyn StateRead,
         task: &TaskId,
     ) -> Result<Option<(Batch, usize)>, StateError> {
-        let start = start_of(task);
-        let bounds = (start, BatchId(0))..=(start, BatchId(u64::MAX));
-        let candidates = Vec::from_iter(self.places(tables)?.read().range(bounds).copied());
-
-        for (_, id) in candidates {
+        let candidates = Vec::from_iter(self.places(tables)?.read().batches(start_of(task)));
+        for id in candidates {
             if let Some(batch) = self.batch(tables, id)?
                 && let Some(position) = batch.position_of(task)
             {

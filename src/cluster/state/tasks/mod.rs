@@ -11,6 +11,7 @@ mod batch;
 mod command;
 mod history;
 mod index;
+mod places;
 mod reader;
 mod run;
 mod weight;
