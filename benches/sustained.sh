@@ -1,11 +1,11 @@
 #!/bin/bash
 # Runs no-op tasks without a pause through a leecher, and shows for each minute what that costs the first master. Then NATS
 # JetStream (three copies, synced) runs for as long, with as many workers. Fails when a task is refused or fails.
-#   sustained.sh [MINUTES [CLIENTS [WORK]]]     default 15, 128 and pubsub-stream; benches/tools/load.rs has the kinds of work
+#   sustained.sh [MINUTES [CLIENTS [WORK]]]     default 15, 128 and pubsub; benches/tools/load.rs has the kinds of work
 # MEMBERS (12) counts three masters and the leecher. NATS_MINUTES=0 leaves NATS out, which needs Go.
 # shellcheck source=benches/lib.sh
 . "$(dirname "$0")/lib.sh"
-MINUTES=${1:-15} CLIENTS=${2:-128} WORK=${3:-pubsub-stream} MEMBERS=${MEMBERS:-12} PORT=$((20000 + $$ % 9000))
+MINUTES=${1:-15} CLIENTS=${2:-128} WORK=${3:-pubsub} MEMBERS=${MEMBERS:-12}
 NATS_MINUTES=${NATS_MINUTES:-$MINUTES}
 
 # mean FILE: the mean of the rates in a file, which has a line for each minute.
@@ -31,13 +31,13 @@ echo "| mean | $(mean "$SCRATCH/kit.rates") | | | | |"
 
 [ "$NATS_MINUTES" -gt 0 ] || exit 0
 kill "${PID_OF[@]}"
-(cd "$ROOT/benches/nats" && go build -o "$SCRATCH/nats" .) || exit 1
-nats() { "$SCRATCH/nats" "$@" >>"$SCRATCH/nats.log" 2>&1 & PIDS+=("$!"); }
-for n in 0 1 2; do nats server $n $PORT "$SCRATCH/nats-$n"; done
-for ((member = 4; member < MEMBERS; member++)); do nats prefetching "nats://127.0.0.1:$((PORT + member % 3))"; done
+# shellcheck source=benches/nats.sh
+. "$ROOT/benches/nats.sh"
+start_nats
+nats_workers $((MEMBERS - 4))
 
 for ((minute = 1; minute <= NATS_MINUTES; minute++)); do
-  figures=$("$SCRATCH/nats" load "nats://127.0.0.1:$((PORT + 2))" "$CLIENTS" 60) || exit 1
+  figures=$(nats_load "$CLIENTS" 30) || exit 1
   echo "| NATS, $minute | ${figures/ / | } | | | |"
   echo "$figures" >>"$SCRATCH/nats.rates"
 done

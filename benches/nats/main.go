@@ -1,15 +1,17 @@
 // A task queue on NATS JetStream, to be measured beside ours: three servers, streams on three of them, every write synced.
 //
-//	nats server N FIRST_PORT DIR   one of the servers, N from 0 to 2
-//	nats worker URL                runs tasks, which do nothing, and stores their results
-//	nats prefetching URL           the same, with many tasks at a time
-//	nats load URL CLIENTS SECONDS  prints the tasks a second and the p99 in milliseconds
-//	nats latency URL COUNT         submits one task after another and prints p50, p99 and the maximum in milliseconds
+//	nats server N FIRST_PORT DIR      one of the servers, N from 0 to 2
+//	nats worker URL                   runs tasks, which do nothing, and stores their results
+//	nats batching URL                 the same, with many tasks at a time and batch publishing
+//	nats load URL CLIENTS SECONDS     prints the tasks a second and the p99 in milliseconds
+//	nats batches URL CLIENTS SECONDS  the same, with batch publishing
+//	nats latency URL COUNT            submits one task after another and prints p50, p99 and the maximum in milliseconds
 //
-// Driven by benches/tasks.sh and benches/throughput.sh.
+// Driven by benches/tasks.sh and benches/nats.sh.
 package main
 
 import (
+	"context"
 	"fmt"
 	"log"
 	"net/url"
@@ -20,11 +22,12 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 func main() {
 	log.SetFlags(0)
-	usage := "usage: nats server N FIRST_PORT DIR | worker URL | prefetching URL | load URL CLIENTS SECONDS | latency URL COUNT"
+	usage := "usage: nats server N FIRST_PORT DIR | worker|batching URL | load|batches URL CLIENTS SECONDS | latency URL COUNT"
 	if len(os.Args) < 3 {
 		log.Fatal(usage)
 	}
@@ -35,10 +38,10 @@ func main() {
 		work(args[0])
 	case os.Args[1] == "latency" && len(args) == 2:
 		measure(args[0], number(args[1]))
-	case os.Args[1] == "prefetching":
-		prefetch(args[0])
-	case os.Args[1] == "load" && len(args) == 3:
-		load(args[0], number(args[1]), time.Duration(number(args[2]))*time.Second)
+	case os.Args[1] == "batching":
+		workInBatches(args[0])
+	case (os.Args[1] == "load" || os.Args[1] == "batches") && len(args) == 3:
+		load(args[0], number(args[1]), time.Duration(number(args[2]))*time.Second, os.Args[1] == "batches")
 	default:
 		log.Fatal(usage)
 	}
@@ -100,47 +103,52 @@ func work(address string) {
 	}
 }
 
-func prefetch(address string) {
-	_, js := connect(address)
-	run := func(task *nats.Msg) {
-		go func() {
-			_, err := js.Publish("results", task.Data)
+func load(address string, clients int, length time.Duration, isBatched bool) {
+	nc, js := connect(address)
+	results, started := streams(nc, js), map[string]time.Time{}
+	publish := func(tasks [][]byte) {
+		for _, task := range tasks {
+			_, err := js.PublishAsync("tasks", task)
 			must(err)
-			must(task.Ack())
-		}()
+		}
 	}
-	for err := error(nats.ErrStreamNotFound); err != nil; time.Sleep(50 * time.Millisecond) {
-		_, err = js.QueueSubscribe("tasks", "workers", run, nats.ManualAck(), nats.AckWait(10*time.Second))
+	if isBatched {
+		publish = batchSubmitter(nc)
 	}
-	select {}
-}
-
-func load(address string, clients int, length time.Duration) {
-	_, js := connect(address)
-	results, started := streams(js), map[string]time.Time{}
-	submit := func() {
-		id := nats.NewInbox()
-		started[id] = time.Now()
-		_, err := js.PublishAsync("tasks", []byte(id))
-		must(err)
+	submit := func(count int) {
+		var tasks [][]byte
+		for range count {
+			id := nats.NewInbox()
+			started[id] = time.Now()
+			tasks = append(tasks, []byte(id))
+		}
+		for batch := range slices.Chunk(tasks, maxBatch) {
+			publish(batch)
+		}
 	}
-	await := func() time.Duration {
-		result, err := results.NextMsg(30 * time.Second)
-		must(err)
-		defer delete(started, string(result.Data))
-		return time.Since(started[string(result.Data)])
+	var times []time.Duration
+	// Takes the next result, and those that have arrived with it.
+	await := func() {
+		for waiting := 1; waiting > 0; waiting, _, _ = results.Pending() {
+			result, err := results.NextMsg(30 * time.Second)
+			must(err)
+			if began, isOpen := started[string(result.Data)]; isOpen {
+				times = append(times, time.Since(began))
+				delete(started, string(result.Data))
+			}
+		}
 	}
 	// The first one waits for the workers.
-	submit()
+	submit(1)
 	await()
-	var times []time.Duration
+	times = nil
 	began := time.Now()
-	for len(started) > 0 || time.Since(began) < length {
-		if len(started) < clients && time.Since(began) < length {
-			submit()
-		} else if len(started) > 0 {
-			times = append(times, await())
-		}
+	for time.Since(began) < length {
+		submit(clients - len(started))
+		await()
+	}
+	for len(started) > 0 {
+		await()
 	}
 	rate := float64(len(times)) / time.Since(began).Seconds()
 	slices.Sort(times)
@@ -148,11 +156,13 @@ func load(address string, clients int, length time.Duration) {
 }
 
 // streams creates both streams and subscribes to the results.
-func streams(js nats.JetStreamContext) *nats.Subscription {
+func streams(nc *nats.Conn, js nats.JetStreamContext) *nats.Subscription {
+	manager, err := jetstream.New(nc)
+	must(err)
 	for name, subject := range map[string]string{"TASKS": "tasks", "RESULTS": "results"} {
-		config := &nats.StreamConfig{Name: name, Subjects: []string{subject}, Replicas: 3, Storage: nats.FileStorage}
+		config := jetstream.StreamConfig{Name: name, Subjects: []string{subject}, Replicas: 3, AllowAtomicPublish: true}
 		for try := 0; ; try++ {
-			_, err := js.AddStream(config)
+			_, err := manager.CreateStream(context.Background(), config)
 			if err == nil {
 				break
 			}
@@ -168,8 +178,8 @@ func streams(js nats.JetStreamContext) *nats.Subscription {
 }
 
 func measure(address string, count int) {
-	_, js := connect(address)
-	results := streams(js)
+	nc, js := connect(address)
+	results := streams(nc, js)
 	var accepted, ended []time.Duration
 	for round := range count + 10 {
 		id := fmt.Sprintf("%d-%d", os.Getpid(), round)
