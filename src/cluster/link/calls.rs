@@ -281,7 +281,7 @@ impl Link {
         Box::pin(async move {
             let call_timeout =
                 CALL_TIMEOUT + Duration::from_millis(u64::from(request.wait_ms().unwrap_or(0)));
-            let last_error = Mutex::new("no master is known".to_owned());
+            let last_error = Mutex::new(None);
 
             let calling = async {
                 let mut retry = Retry::new(retry::REQUEST);
@@ -307,7 +307,7 @@ impl Link {
                             Ok(response) => return Ok(response),
                             Err(e @ ClusterError::Outdated { .. }) => {
                                 outdated.push(peer);
-                                *last_error.lock() = e.to_string();
+                                *last_error.lock() = Some(e.to_string());
                             }
                             Err(e) if is_final(&e) => return Err(e),
                             Err(
@@ -323,7 +323,7 @@ impl Link {
                                     Kind::Timeout => round.silent.push(peer),
                                     _ => round.failed.push(peer),
                                 }
-                                *last_error.lock() = e.to_string();
+                                *last_error.lock() = Some(e.to_string());
                             }
                         }
                     }
@@ -340,14 +340,23 @@ impl Link {
                 }
             };
 
-            match tokio::time::timeout(timeout, calling).await {
-                Ok(response) => response,
-                Err(_) => Err(ClusterError::NoLeader {
-                    reason: self
-                        .stranding()
-                        .unwrap_or_else(|| last_error.lock().clone()),
-                }),
+            if let Ok(response) = tokio::time::timeout(timeout, calling).await {
+                return response;
             }
+
+            let leader = self.leader().filter(|it| self.net.peers().is_connected(it));
+            Err(
+                match (self.stranding().or(last_error.into_inner()), leader) {
+                    // No call has failed, so it may only be behind a busy link.
+                    (None, Some(leader)) => ClusterError::Timeout {
+                        what: format!("a response from the leader {leader}"),
+                        limit: timeout,
+                    },
+                    (reason, _) => ClusterError::NoLeader {
+                        reason: reason.unwrap_or_else(|| "no master has named a leader".into()),
+                    },
+                },
+            )
         })
     }
 

@@ -71,6 +71,26 @@ async fn hand_over(from: &Node, to: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_slow_to_answer_is_not_reported_as_missing() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let link = leecher.cluster.link().unwrap();
+    link.set_leader(Some(masters[0].net.local_peer()));
+
+    let _unanswered = silence(&masters[0]);
+    let answer = link
+        .call_any_master(RpcRequest::Alerts, Duration::from_millis(100))
+        .await;
+    assert!(
+        matches!(answer, Err(ClusterError::Timeout { .. })),
+        "{answer:?}"
+    );
+
+    drop(link);
+    stop_all([leecher].into_iter().chain(masters)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
