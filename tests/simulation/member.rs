@@ -23,7 +23,7 @@ use ipfs_kit_node::Node;
 use ipfs_kit_store::{Blocks, pins::BlockClass};
 
 use crate::{
-    checks::attempts,
+    checks::{attempts, values},
     kernel::{Machine, Process},
     network::{self, Interface, network},
     plan::MemberPlan,
@@ -116,6 +116,7 @@ impl Member {
             .connectivity(connectivity)
             .pins(pins)
             .task_handler(attempts::KIND, attempts::Handler)
+            .task_handler(values::KIND, values::Handler)
             .cluster_settings(["storage.max"].into());
 
         let (started, start) = oneshot::channel();

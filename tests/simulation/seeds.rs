@@ -9,7 +9,7 @@ use crate::{
     aims,
     chance::Chance,
     checks::{ending, health, tasks},
-    clients::{self, registers},
+    clients::{self, registers, work},
     faults,
     plan::Plan,
     runner,
@@ -45,6 +45,7 @@ async fn live(world: &'static World, mut chance: Chance) {
     if world.plan.aims_faults {
         actors.push(spawn_local(aims::run(world, chance.fork())));
     }
+    actors.push(spawn_local(work::run(world, chance.fork())));
 
     tokio::time::sleep(world.plan.duration).await;
     note!("the faults and calls end");

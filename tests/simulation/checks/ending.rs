@@ -9,7 +9,7 @@ use ipfs_kit_base::{Cid, Role};
 use super::{health, holds, tasks};
 use crate::{
     chance::Chance,
-    clients::{pins, registers, versions},
+    clients::{self, Call, pins, registers, versions},
     kernel::now,
     member::{Member, Reply},
     network::{Link, network},
@@ -45,6 +45,7 @@ pub async fn check(world: &World, chance: &mut Chance) {
     world
         .eventually("no member is drained", REPAIR_TIME, are_undrained)
         .await;
+    submit_missing_work(world, chance).await;
     remove_users_content(world).await;
     check_recovery(world, chance).await;
 
@@ -67,6 +68,22 @@ async fn undrain_all(world: &World) -> Reply<()> {
         }
     }
     Ok(())
+}
+
+/// Every run has a batch and a job, even if the faults have let none through.
+async fn submit_missing_work(world: &World, chance: &mut Chance) {
+    for call in [Call::Batch, Call::Job] {
+        let is_accepted = async || {
+            if world.successes(&format!("{call:?}")) == 0 {
+                clients::attempt(world, call, chance).await;
+            }
+            require(world.successes(&format!("{call:?}")) > 0, || {
+                "see the calls".into()
+            })
+        };
+        let what = format!("a {call:?} is accepted");
+        world.eventually(&what, REPAIR_TIME, is_accepted).await;
+    }
 }
 
 async fn check_recovery(world: &World, chance: &mut Chance) {
@@ -248,7 +265,11 @@ async fn leave_spare_content(world: &World, chance: &mut Chance) {
     let root = &folder.dag.root;
 
     let pin = async || {
-        pins::add(world, smallest, &folder).await?;
+        if let Err(error) = pins::add(world, smallest, &folder).await {
+            // What a failed `add` has left is the user's own garbage.
+            smallest.kubo("/api/v0/repo/gc", &[]).await?;
+            return Err(error);
+        }
         let request = json!({"cids": [root]});
         smallest.post("/api/v2/cluster/pins", request).await?;
         pins::remove_local_pin(world, smallest, root).await

@@ -6,3 +6,4 @@ pub mod health;
 pub mod history;
 pub mod holds;
 pub mod tasks;
+pub mod values;

@@ -77,6 +77,7 @@ async fn outcome(member: &Member, kind: Kind, id: &str) -> Reply<Option<String>>
         Kind::Task => {
             let status = member.get("/api/v2/tasks/status", &[("id", id)]).await?;
             super::attempts::check(&status);
+            super::values::check(&status);
             let has_ended = !UNFINISHED_TASK.contains(&&text(&status["state"])[..]);
             has_ended.then(|| shown(&status, ["state", "result", "error"]))
         }

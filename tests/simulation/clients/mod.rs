@@ -51,6 +51,8 @@ pub enum Call {
     /// Several tasks at once.
     Task,
     SlowTask,
+    /// More tasks than one batch of the log has.
+    Batch,
     Job,
     /// Pushes, tags and looks up versions of one small model.
     Version,
@@ -79,32 +81,34 @@ pub async fn run(world: &World, mut chance: Chance) {
     let longest_pause = 10.max(world.plan.duration.as_secs() / 100);
     while world.pause(chance.seconds(1, longest_pause)).await {
         let call = chance.pick(&world.plan.calls);
-        let member = match call {
-            Call::Gather
-            | Call::Update
-            | Call::PinAgain
-            | Call::Unpin
-            | Call::Push
-            | Call::Drain => world.any_writer(&mut chance),
-            _ => world.any_member(&mut chance),
-        };
-        if !member.is_running() {
-            continue;
-        }
+        attempt(world, call, &mut chance).await;
+    }
+}
 
-        let began = now();
-        let reply = make(world, call, member, &mut chance).await;
-        world.count(format!("{call:?}"), reply.is_ok());
-        match reply {
-            Ok(summary) => note!("{call:?} on {}: {summary}", member.name()),
-            Err(error) if error.contains("no leader") && world.is_calm_since(began) => {
-                violation!(
-                    "without a fault, {call:?} on {} fails: {error}",
-                    member.name()
-                )
-            }
-            Err(error) => note!("{call:?} on {} failed: {error}", member.name()),
+/// Makes a call on a member that suits it, and notes the reply.
+pub async fn attempt(world: &World, call: Call, chance: &mut Chance) {
+    let member = match call {
+        Call::Gather | Call::Update | Call::PinAgain | Call::Unpin | Call::Push | Call::Drain => {
+            world.any_writer(chance)
         }
+        _ => world.any_member(chance),
+    };
+    if !member.is_running() {
+        return;
+    }
+
+    let began = now();
+    let reply = make(world, call, member, chance).await;
+    world.count(format!("{call:?}"), reply.is_ok());
+    match reply {
+        Ok(summary) => note!("{call:?} on {}: {summary}", member.name()),
+        Err(error) if error.contains("no leader") && world.is_calm_since(began) => {
+            violation!(
+                "without a fault, {call:?} on {} fails: {error}",
+                member.name()
+            )
+        }
+        Err(error) => note!("{call:?} on {} failed: {error}", member.name()),
     }
 }
 
@@ -134,6 +138,7 @@ async fn make(world: &World, call: Call, member: &Member, chance: &mut Chance) -
         Call::Drain => drain(world, member, chance).await,
         Call::Task => work::submit_tasks(world, member, chance).await,
         Call::SlowTask => work::submit_slow_task(world, member).await,
+        Call::Batch => work::submit_batch(world, member, chance).await,
         Call::Job => work::submit_job(world, member, chance).await,
         Call::Version => versions::use_model(world, chance).await,
     }

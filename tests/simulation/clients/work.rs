@@ -5,13 +5,52 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use super::Call;
 use crate::{
     aims::Moment,
     chance::Chance,
-    checks::attempts,
+    checks::{attempts, values},
     member::{Member, Reply},
-    world::{World, text},
+    network::Link,
+    plan::MemberPlan,
+    world::{World, list, require, text},
 };
+
+/// How many tasks of a large batch are followed; asking about each takes long.
+const FOLLOWED_TASKS: usize = 4;
+
+/// Submits a large batch and a job in turns, whatever other calls the plan has.
+pub async fn run(world: &World, mut chance: Chance) {
+    let longest_pause = 40.max(world.plan.duration.as_secs() / 10);
+    for call in [Call::Batch, Call::Job].into_iter().cycle() {
+        if !world.pause(chance.seconds(10, longest_pause)).await {
+            return;
+        }
+        super::attempt(world, call, &mut chance).await;
+    }
+}
+
+/// Submits more tasks than one batch of the log has. Each returns its arguments.
+pub async fn submit_batch(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
+    // On a narrow link, large ones would stand for hundreds of MiB in the log at once.
+    let is_fast = |it: &MemberPlan| it.link.bytes_per_second == Link::LAN.bytes_per_second;
+    let is_large = chance.percent(50) && world.plan.members.iter().all(is_fast);
+    let text_bytes = if is_large { 1_200 } else { 0 };
+    let task = |number| json!({"kind": values::KIND, "args": [number, "x".repeat(text_bytes)]});
+    let tasks = Vec::from_iter((0..chance.scale(65, 150)).map(task));
+    let request = json!({"tasks": tasks, "direct": chance.percent(30)});
+
+    let reply = member.post("/api/v2/tasks/batch", request).await?;
+    let tasks = list(&reply["tasks"]).iter();
+    let accepted = Vec::from_iter(tasks.filter(|task| task["error_kind"].is_null()));
+    require(!accepted.is_empty(), || reply["tasks"][0].to_string())?;
+
+    for _ in 0..FOLLOWED_TASKS {
+        let id = text(&chance.pick(&accepted)["id"]);
+        world.tasks.borrow_mut().accepted_task(id);
+    }
+    Ok(format!("{} tasks", accepted.len()))
+}
 
 /// Submits several tasks of the built-in kinds at once, so that they share log entries.
 pub async fn submit_tasks(world: &World, member: &Member, chance: &mut Chance) -> Reply<String> {
