@@ -44,6 +44,8 @@ def test_arguments_and_values_keep_their_types(client, worker, routes):
         assert repr(task["args"]) == repr(task["value"]) == repr(args)
     assert routes == {OPENING: 1}
 
+    largest = ["é" * 4000, *[1] * 4190]
+    assert client.wait_task(client.submit_task("echo", args=largest)["id"])["value"] == largest
     with pytest.raises(errors.InvalidError, match="16 KiB"):
         client.submit_task("echo", args="x" * 20_000)
 
@@ -133,6 +135,11 @@ def test_a_forked_child_has_a_connection_of_its_own(client, worker, routes):
 
     assert os.waitpid(child, 0)[1] == 0
     assert client.wait_task(before)["state"] == "completed" and routes == {OPENING: 1}
+
+
+def test_a_token_with_the_lowest_rate_can_submit(master):
+    token = master.cli("auth", "create", "slow-submitter", "--scope", "tasks", "--rate-limit", "1")
+    assert IPFSClient(master.url, token=token).submit_task("noop")["id"]
 
 
 def test_a_wrong_token_is_named(master):

@@ -203,17 +203,21 @@ fn a_tokens_scopes_rate_and_revocation_apply_to_each_message() {
     let mut other = Connection::with_token(daemon, "other", &["--scope", "tasks"]);
     assert_eq!(shown(&mut other), json!(["completed", {}, null]));
 
-    let logged = eventually("the audit line", || {
-        let log = fs::read_to_string(daemon.repo.join("audit.log")).ok()?;
-        let mut lines = log
-            .lines()
-            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        lines.find(|line| line["token"] == "submitter")
-    });
-    assert_eq!(logged["subject"], json!({"tasks": [{"kind": "noop"}]}));
+    for (token, status) in [("submitter", json!(null)), ("reader", json!(403))] {
+        let logged = eventually("the audit line", || {
+            let log = fs::read_to_string(daemon.repo.join("audit.log")).ok()?;
+            let mut lines = log
+                .lines()
+                .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            lines.find(|line| line["token"] == token)
+        });
+        assert_eq!(logged["subject"], json!({"tasks": [{"kind": "noop"}]}));
+        assert_eq!(logged["status"], status);
+    }
 
     let mut slow =
         Connection::with_token(daemon, "slow", &["--scope", "tasks", "--rate-limit", "1"]);
+    assert_eq!(slow.call(noop(20))["accepted"]["state"], "pending");
     (0..20).for_each(|index| slow.send([noop(index)]));
     assert!((0..20).any(|_| slow.next()["error"]["kind"] == "busy"));
 

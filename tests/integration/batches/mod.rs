@@ -4,8 +4,14 @@ mod connection;
 mod stream;
 mod wire;
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::{BufRead, BufReader},
+    process::Stdio,
+};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use ipfs_kit_base::{cbor, time};
@@ -320,6 +326,34 @@ fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout()
                 .eq(["pending", "completed"])
         },
     );
+}
+
+#[test]
+fn the_interrupted_command_shows_the_ends_behind_a_waiting_task() {
+    let cluster = cluster(1);
+    let master = &cluster.masters[0];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, format!("{}\n{}", stuck(), noops(1)[0])).unwrap();
+
+    retry_loudly("the second task is shown as completed", || {
+        let mut command = master.command();
+        command.args(["task", "batch", "--wait"]).arg(file.path());
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+
+        let mut notes = BufReader::new(child.stderr.take().unwrap()).lines();
+        assert!(notes.any(|note| note.unwrap().contains("the task is waiting")));
+        kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+
+        let printed = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
+        let states = printed
+            .lines()
+            .map(|line| line.split_whitespace().nth(1).unwrap());
+        states.eq(["pending", "completed"])
+    });
 }
 
 #[test]

@@ -112,3 +112,16 @@ fn a_value_that_is_no_small_file_of_json_fails_its_task() {
     );
     assert_eq!(run(6)["value"], Value::Null);
 }
+
+#[test]
+fn a_value_cannot_steer_the_terminal() {
+    let site = Site::master(&handlers(), ECHO);
+    let args = "\"\u{9b}31m\u{202e}\"";
+    let printed = site
+        .daemon
+        .text(&["task", "submit", "script", "--args", args, "--wait"]);
+    assert!(
+        printed.contains(r#"value      "\u009b31m\u202e""#),
+        "{printed}"
+    );
+}

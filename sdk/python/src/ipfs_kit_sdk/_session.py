@@ -106,6 +106,14 @@ class Session:
     async def open_socket(self, path: str) -> Socket:
         """A WebSocket to a node that answers."""
         node = await self._live_node()
+        # That request may have used up the token's rate.
+        for pause in PAUSES[1:]:
+            with suppress(errors.BusyError):
+                return await self._open_socket_at(node, path)
+            await self.io.sleep(pause)
+        return await self._open_socket_at(node, path)
+
+    async def _open_socket_at(self, node: Address, path: str) -> Socket:
         try:
             return await self.io.open_socket(node, path, self._authorization(node), CONNECT_SECONDS)
         except InvalidStatus as refused:

@@ -35,8 +35,8 @@ class BlockingSocket:
         opening = blocking_client.unix_connect(node.socket, **options) if node.socket else blocking_client.connect(**options)
         self._socket: blocking_client.ClientConnection = opening.__enter__()
 
-    async def send(self, message: str) -> None:
-        self._socket.send(message)
+    async def send(self, message: bytes) -> None:
+        self._socket.send(message, text=True)
 
     async def receive(self, seconds: float) -> bytes:
         return self._socket.recv(seconds, decode=False)
@@ -57,8 +57,8 @@ class AsyncSocket:
         options = _options(node, path, headers, tls, seconds)
         return AsyncSocket(await (async_client.unix_connect(node.socket, **options) if node.socket else async_client.connect(**options)))
 
-    async def send(self, message: str) -> None:
-        await self._socket.send(message)
+    async def send(self, message: bytes) -> None:
+        await self._socket.send(message, text=True)
 
     async def receive(self, seconds: float) -> bytes:
         async with asyncio.timeout(seconds):

@@ -16,7 +16,7 @@ from . import errors
 from ._session import GRACE_SECONDS, KINDS, Json, Request, Session, decode, duration
 from ._sockets import Socket
 
-# The limit of one message. Its JSON is ASCII.
+# The limit of one message.
 MAX_BYTES = 192 << 10
 # A connection that has had no call for so long is closed.
 IDLE_SECONDS = 2
@@ -25,7 +25,7 @@ IDLE_SECONDS = 2
 @dataclass
 class Call:
     index: int
-    line: str
+    line: bytes
     answer: Future[Json] = field(default_factory=Future)
 
     def settle(self, answer: Json | errors.IPFSError) -> None:
@@ -141,7 +141,7 @@ class TaskCalls:
 
     async def _call(self, keys: Json, seconds: float) -> Json:
         index = next(self._indexes)
-        call = Call(index, json.dumps({"index": index} | keys, allow_nan=False))
+        call = Call(index, _line(index, keys))
         if len(call.line) > MAX_BYTES:
             raise errors.InvalidError("the task is too large; pass its data as content")
 
@@ -179,7 +179,7 @@ class TaskCalls:
 
     async def _forget(self, indexes: list[int]) -> None:
         if connection := self._connection:
-            await _send(connection, [json.dumps({"index": index, "forget": True}) for index in indexes if connection.drop(index)])
+            await _send(connection, [_line(index, {"forget": True}) for index in indexes if connection.drop(index)])
 
     async def _submit(self, calls: list[Call]) -> None:
         if not calls:
@@ -205,7 +205,12 @@ class TaskCalls:
         return connection
 
 
-async def _send(connection: Connection, lines: list[str]) -> None:
+def _line(index: int, keys: Json) -> bytes:
+    """As short as JSON can be, since the limit of arguments is for their text."""
+    return json.dumps({"index": index} | keys, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+async def _send(connection: Connection, lines: list[bytes]) -> None:
     try:
         for message in _messages(lines):
             await connection.socket.send(message)
@@ -213,12 +218,12 @@ async def _send(connection: Connection, lines: list[str]) -> None:
         await connection.end(str(error))
 
 
-def _messages(lines: list[str]) -> Iterator[str]:
+def _messages(lines: list[bytes]) -> Iterator[bytes]:
     first, size = 0, 0
     for number, line in enumerate(lines):
         if size and size + len(line) > MAX_BYTES:
-            yield "\n".join(lines[first:number])
+            yield b"\n".join(lines[first:number])
             first, size = number, 0
         size += len(line) + 1
     if lines:
-        yield "\n".join(lines[first:])
+        yield b"\n".join(lines[first:])

@@ -14,13 +14,16 @@ use ipfs_kit_base::{
     spawn_blocking, text_file,
 };
 use ipfs_kit_client::{Client, ClientError};
-use ipfs_kit_cluster::{TaskState, TaskValue};
-use ipfs_kit_server::http::rest::task_batches::{BatchEntry, BatchReply, BatchTask, MAX_TASKS};
+use ipfs_kit_cluster::TaskState;
+use ipfs_kit_server::http::{
+    model::TaskReport,
+    rest::task_batches::{BatchEntry, BatchReply, BatchTask, MAX_TASKS},
+};
 
 use super::{
     batch_file::{self, FileTask},
     calls::{self, Answer, Calls},
-    need, state_of, wait_for_end, with_end, with_needs, with_waiting_line,
+    need, printable, state_of, wait_for_end, with_end, with_needs, with_waiting_line,
 };
 use crate::cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop};
 
@@ -85,7 +88,11 @@ pub(super) async fn run(
         };
     }
 
-    for BatchEntry { task, .. } in &mut batch.tasks {
+    for entry in &mut batch.tasks {
+        if let Some(ended) = calls.take_ended(&entry.task.id) {
+            update(entry, ended);
+        }
+        let task = &mut entry.task;
         for cid in task.input.iter_mut().chain(&mut task.result) {
             context.rebase(cid)?;
         }
@@ -303,11 +310,12 @@ async fn wait(
 ) -> Result<(), Failure> {
     let mut failure = None;
 
-    for BatchEntry { task, value, .. } in batch
+    for entry in batch
         .tasks
         .iter_mut()
         .filter(|entry| entry.error_kind.is_none())
     {
+        let task = &entry.task;
         let mut latest = calls.take_ended(&task.id);
         if latest.is_none() && failure.is_none() {
             tokio::select! {
@@ -324,29 +332,37 @@ async fn wait(
             latest = retry_while_busy(|| client.task_report(&task.id)).await.ok();
         }
 
-        let Some(mut latest) = latest else {
+        let Some(latest) = latest else {
             context.note(&format!(
                 "failed to refresh the states of task {} and those after it",
                 task.id
             ));
             break;
         };
-
-        // Of some tasks only the receipt is known, and all are listed alike.
-        if latest.task.outcome_index.is_some() {
-            (latest.task.attempts, latest.task.fence) = (None, None);
-        }
-        *task = with_end(std::mem::take(task), latest.task);
-        *value = latest.value;
+        update(entry, latest);
     }
 
     failure.map_or(Ok(()), Err)
 }
 
+fn update(entry: &mut BatchEntry, mut latest: TaskReport) {
+    // Of some tasks only the receipt is known, and all are listed alike.
+    if latest.task.outcome_index.is_some() {
+        (latest.task.attempts, latest.task.fence) = (None, None);
+    }
+    entry.task = with_end(std::mem::take(&mut entry.task), latest.task);
+    entry.value = latest.value;
+}
+
 fn line(BatchEntry { task, value, .. }: &BatchEntry) -> String {
     let id = if task.id.is_empty() { "-" } else { &task.id };
-    let value = value.as_ref().map(TaskValue::as_str);
-    match task.result.as_deref().or(value).or(task.error.as_deref()) {
+    let value = value.as_ref().map(|value| printable(value.as_str()));
+    match task
+        .result
+        .as_ref()
+        .or(value.as_ref())
+        .or(task.error.as_ref())
+    {
         Some(detail) => format!("{id}  {}  {}", task.state, detail.replace('\n', " ")),
         None => format!("{id}  {}", task.state),
     }

@@ -96,7 +96,7 @@ Examples:
         params: Vec<(String, String)>,
         /// The task's arguments: any JSON, up to 16 KiB
         #[arg(long, value_name = "JSON", allow_hyphen_values = true)]
-        args: Option<TaskValue>,
+        args: Option<String>,
         /// Requirement for the worker: a label, cores=N or memory=SIZE; may be repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
@@ -192,8 +192,14 @@ async fn submit(
 ) -> Result<TaskReport, Failure> {
     let accepting = async {
         let mut calls = Calls::open(client, context, direct).await?;
-        let mut answers = calls.submit(&[task], wait).await?;
-        answers.remove(0).map_err(calls::refusal)
+        let mut answers = calls.submit(&[task], wait).await.map_err(|error| {
+            Failure::new(format!(
+                "{error}\nthe task may have been accepted; check `ipfs-kit task ls --state all`"
+            ))
+        })?;
+        answers
+            .remove(0)
+            .map_err(|error| Failure::from(calls::refusal(error)))
     };
     let report = with_waiting_line(context, "a master to accept the task", accepting).await?;
     if !wait || report.task.outcome_index.is_some() {
@@ -236,6 +242,9 @@ pub(crate) async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure
                 context.note("a task times out after at most 24 hours, regardless of `--timeout`");
             }
 
+            // Not by the parser of arguments, whose error would repeat all of them.
+            let args = args.map(|json| json.parse()).transpose();
+            let args = args.map_err(|why| Failure::new(format!("invalid `--args`: {why}")))?;
             let params = with_needs(params, &needs);
             let input = match input {
                 Some(input) => Some(cid_of(client, context, input).await?),
@@ -421,6 +430,11 @@ async fn wait_for_end(client: &Client, context: &Context, id: &str) -> Result<Ta
                         )));
                     }
                 }
+                Err(error) if error.kind() == Kind::Offline => {
+                    return Err(Failure::new(format!(
+                        "{error}\nthe task continues: follow it with `ipfs-kit task watch {id}`"
+                    )));
+                }
                 ended => return Ok(ended?),
             }
         }
@@ -468,7 +482,8 @@ async fn result(
         }
 
         return Err(Failure::new(format!(
-            "task {id} completed without a result: its kind has none, or its program wrote no file"
+            "task {id} completed without a result: its kind has none, or its program left no \
+             output and no value"
         )));
     };
 
@@ -530,6 +545,20 @@ fn write_value(
     output.show(context)
 }
 
+/// The same JSON with escapes for the characters that would steer a terminal.
+fn printable(json: &str) -> String {
+    let mut shown = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character {
+            '\u{7f}'..='\u{9f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                shown += &format!("\\u{:04x}", u32::from(character));
+            }
+            _ => shown.push(character),
+        }
+    }
+    shown
+}
+
 /// Formats a task with one field per line.
 fn text(report: &TaskReport) -> String {
     let task = &report.task;
@@ -543,11 +572,12 @@ fn text(report: &TaskReport) -> String {
     line("kind", task.kind.as_deref());
     line("input", task.input.as_deref());
     let params = (!report.params.is_empty()).then(|| serde_json::json!(report.params).to_string());
-    line("params", params.as_deref());
-    line("args", report.args.as_ref().map(TaskValue::as_str));
+    let shown = |value: &Option<TaskValue>| value.as_ref().map(|value| printable(value.as_str()));
+    line("params", params.as_deref().map(printable).as_deref());
+    line("args", shown(&report.args).as_deref());
     line("worker", task.worker.as_deref());
     line("result", task.result.as_deref());
-    line("value", report.value.as_ref().map(TaskValue::as_str));
+    line("value", shown(&report.value).as_deref());
     line("error", task.error.as_deref());
     out
 }

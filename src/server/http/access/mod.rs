@@ -397,6 +397,7 @@ impl Access {
             let rules = MessageRules {
                 caller: caller.clone(),
                 rate_limit: self.options.rate_limit,
+                is_first: true,
                 log: has_log.then(|| self.audit.of_messages(route, remote(&request))),
             };
             request.extensions_mut().insert(rules);

@@ -26,7 +26,7 @@ use super::{
     task_calls::{Calls, StreamLine, Submission, SubmitOptions},
     websocket::{self, End},
 };
-use crate::http::{Caller, HttpError, access::MessageRules, route::BODY_LIMIT_BYTES};
+use crate::http::{Caller, HttpError, Scope, access::MessageRules, route::BODY_LIMIT_BYTES};
 
 /// The largest message of a client.
 pub const MAX_MESSAGE_BYTES: usize = BODY_LIMIT_BYTES;
@@ -168,7 +168,9 @@ impl Connection {
         for (options, mut tasks) in std::mem::take(&mut self.new) {
             let subject =
                 |(_, task): &(usize, BatchTask)| json!({"kind": task.kind, "input": task.input});
-            self.rules.audit("tasks", tasks.iter().map(subject)).await;
+            self.rules
+                .audit(Scope::Tasks, "tasks", tasks.iter().map(subject))
+                .await;
 
             while !tasks.is_empty() {
                 let part = tasks.drain(..tasks.len().min(MAX_TASKS)).collect();

@@ -252,7 +252,7 @@ impl Drop for Entry {
     }
 }
 
-/// Logs the messages of one WebSocket. They have no status.
+/// Logs the messages of one WebSocket. Only one that lacks its scope has a status.
 #[derive(Clone)]
 pub(super) struct MessageLog {
     log: Arc<AuditLog>,
@@ -264,11 +264,13 @@ impl MessageLog {
     pub(super) fn record(
         &self,
         caller: &Caller,
+        refusal: Option<StatusCode>,
         what: &str,
         items: impl ExactSizeIterator<Item = Value>,
     ) {
         let line = Line {
             subject: subject::of_list(what, items),
+            status: refusal.map(|status| status.as_u16()),
             ..Line::now(self.route, caller, self.remote)
         };
         self.log.push(&crate::http::reply::line(&line));
