@@ -26,6 +26,13 @@ def hash_block(site: Site) -> None:
     site.call(f"GET {TASKS}/wait?id={site.kept['task']}")
 
 
+def submit_and_follow(site: Site) -> None:
+    """Concurrent calls of the SDK share one connection."""
+    one_task = f"async () => (await kit.waitTask((await kit.submitTask({NOOP})).id)).state"
+    states = site.javascript(f"Promise.all(Array.from({{length: 100}}, {one_task}))")
+    has_all(states.count("completed"), 100)
+
+
 def with_job(kind: str) -> Callable[[Site], None]:
     """Prepares a job, which has ended unless it hangs."""
 
@@ -52,6 +59,7 @@ case(f"GET {TASKS}: of a worker", lambda s: s.call(f"GET {TASKS}?worker={s.worke
 case(f"POST {TASKS}", lambda s: s.call(f"POST {TASKS}", {**NOOP, "wait_ms": 20_000}))
 case(f"POST {TASKS}/batch", lambda s: has_all(s.call(f"POST {TASKS}/batch", {"tasks": [NOOP] * 100, "wait_ms": 20_000})["accepted"], 100))
 case(f"POST {TASKS}/stream", lambda s: has_all(len(s.lines(f"POST {TASKS}/stream", {"tasks": [NOOP] * 100, "wait": True})), 100))
+case(f"GET {TASKS}/connection", submit_and_follow)
 for route in ["status", "wait", "result", "output", "explain"]:
     case(f"GET {TASKS}/{route}", lambda s, route=route: s.request(f"GET {TASKS}/{route}?id={s.kept['task']}"), hash_block)
 case(f"POST {TASKS}/retry", lambda s: s.call(f"POST {TASKS}/retry", {"id": s.kept["task"]}))
