@@ -28,6 +28,7 @@ use ipfs_kit_store::Kv;
 use super::{
     outbox::{Outbox, PendingOutcome},
     patience,
+    reconnects::{Churn, Overload},
     runner::{Runner, STALL_TIMEOUT},
     server, stop,
 };
@@ -50,14 +51,6 @@ const RECONNECT_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(40),
     max: Duration::from_millis(500),
 };
-/// The extra backoff while a connected master keeps failing to answer: it may be overloaded, and
-/// new sessions add to that.
-const OVERLOAD_BACKOFF: Backoff = Backoff {
-    base: Duration::from_millis(250),
-    max: Duration::from_secs(4),
-};
-/// Failures to answer count as repeated when they are less than this apart, in milliseconds.
-const OVERLOAD_TTL_MS: u64 = 15_000;
 /// The interval of [`Runner::tick`].
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of messages queued in each direction of a session.
@@ -71,67 +64,6 @@ const STORAGE_BACKOFF: Backoff = Backoff {
 /// How long a master waits after its session was refused: leaders of older versions accept no
 /// sessions of masters, but the next leader may.
 const REFUSAL_COOLDOWN: Duration = Duration::from_secs(10);
-/// This many short sessions in a row suggest that another process with this node's identity takes
-/// them over.
-const MAX_SHORT_SESSIONS: u32 = 5;
-/// A session is short if the next one opens within this time of its start.
-const SHORT_SESSION_MS: u64 = 3_000;
-
-/// Counts short sessions in a row, to log them less and to slow down reconnects.
-#[derive(Default)]
-struct Churn {
-    sessions: u32,
-    opened_ms: u64,
-}
-
-impl Churn {
-    fn opened(&mut self, master: PeerId) {
-        self.sessions = self.recent().saturating_add(1);
-        self.opened_ms = boot_ms();
-
-        match self.sessions {
-            ..MAX_SHORT_SESSIONS => info!(%master, "session with the leader"),
-            MAX_SHORT_SESSIONS => warn!(
-                "sessions with the leader keep ending at once; another daemon may be running on a \
-                 copy of this repo. See `ipfs-kit cluster alerts`"
-            ),
-            _ => debug!(%master, "session with the leader"),
-        }
-    }
-
-    /// The number of short sessions in a row; 0 once the latest has lasted.
-    fn recent(&self) -> u32 {
-        if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS {
-            self.sessions
-        } else {
-            0
-        }
-    }
-}
-
-/// Counts the recent attempts that a connected master has not answered in time.
-#[derive(Default)]
-struct Overload {
-    repeats: u32,
-    last_ms: Option<u64>,
-}
-
-impl Overload {
-    /// Counts an unanswered attempt, and returns the delay before the next. The first causes no
-    /// delay, since the master may be down and not overloaded.
-    fn next_delay(&mut self, now_ms: u64, jitter: f64) -> Duration {
-        let is_repeated = self
-            .last_ms
-            .replace(now_ms)
-            .is_some_and(|last_ms| now_ms < last_ms + OVERLOAD_TTL_MS);
-        self.repeats = if is_repeated {
-            self.repeats.saturating_add(1)
-        } else {
-            0
-        };
-        OVERLOAD_BACKOFF.wait(self.repeats, jitter)
-    }
-}
 
 /// Keeps a session with the leader until the node stops: on workers, and on masters, which run
 /// tasks if no worker can.
@@ -238,7 +170,7 @@ async fn keep_session(
         }
 
         failures = if had_session {
-            churn.recent().saturating_sub(MAX_SHORT_SESSIONS)
+            churn.failures()
         } else {
             failures + 1
         };
@@ -659,14 +591,6 @@ mod tests {
 
     use super::*;
     use crate::test_member::Node;
-
-    #[test]
-    fn reconnects_back_off_while_a_master_keeps_failing_to_answer() {
-        let mut overload = Overload::default();
-        let pauses = [0, 3, 6, 10, 14, 19, 26, 60]
-            .map(|second| overload.next_delay(second * 1_000, 0.0).as_millis());
-        assert_eq!(pauses, [0, 250, 500, 1_000, 2_000, 4_000, 4_000, 0]);
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_election_ends_the_wait_for_a_welcome() {

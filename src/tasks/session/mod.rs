@@ -9,6 +9,7 @@
 pub mod client;
 mod commits;
 pub mod outbox;
+mod reconnects;
 pub mod runner;
 pub mod server;
 mod stop;
