@@ -65,6 +65,10 @@ export function parseWithUserValues(text: string): unknown {
   return JSON.parse(text, /\d{16}/.test(text) ? keepDigits : undefined)
 }
 
+function parserOf(route: string): (text: string) => unknown {
+  return WITH_USER_VALUES.test(route) ? parseWithUserValues : JSON.parse
+}
+
 export class Api {
   readonly url: string
   readonly #headers: Record<string, string>
@@ -87,21 +91,21 @@ export class Api {
     const decoder = new TextDecoder()
     let text = ''
     for await (const piece of this.#send(route, request)) text += decoder.decode(piece, { stream: true })
-    const parse = WITH_USER_VALUES.test(route) ? parseWithUserValues : JSON.parse
-    return parse(text || 'null') as Routes[R]['json']
+    return parserOf(route)(text || 'null') as Routes[R]['json']
   }
 
   /** The values of a route that streams JSON lines. Leaving the loop ends the request. */
   async *lines<R extends Replying<'line'>>(route: R, ...[request]: Arguments<R>): AsyncGenerator<Routes[R]['line']> {
     const decoder = new TextDecoder()
+    const parse = parserOf(route)
     let rest = ''
     for await (const piece of this.#send(route, request)) {
       const lines = decoder.decode(piece, { stream: true }).split('\n')
       lines[0] = rest + lines[0]
       rest = lines.pop() ?? ''
-      for (const line of lines) if (line) yield JSON.parse(line) as Routes[R]['line']
+      for (const line of lines) if (line) yield parse(line) as Routes[R]['line']
     }
-    if (rest) yield JSON.parse(rest) as Routes[R]['line']
+    if (rest) yield parse(rest) as Routes[R]['line']
   }
 
   /** The reply of any route, piece by piece. */

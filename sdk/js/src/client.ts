@@ -2,7 +2,7 @@
 import { type Abortable, Api, type ClientOptions, type Routes, type Schemas, type UploadOptions } from './api.js'
 import { IPFSError, TaskError } from './errors.js'
 import { asOptions, checked, checkedFor } from './options.js'
-import { type NewTask, TaskCalls } from './tasks.js'
+import { checkArgs, type NewTask, TaskCalls } from './tasks.js'
 import type { Content, Entry } from './upload.js'
 
 type Query<R extends keyof Routes> = Routes[R]['request'] extends { query?: infer Q }
@@ -211,6 +211,7 @@ export class IPFSClient {
     options: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
   ): Promise<Schemas['BatchReply']> {
     const { signal, ...rest } = asOptions(options)
+    tasks.forEach(checkArgs)
     const reply = await this.api.call('POST /api/v2/tasks/batch', { body: { ...rest, tasks }, signal })
 
     const refused = reply.tasks.filter((task) => task.error_kind)

@@ -14,6 +14,15 @@ const IDLE_MS = 100
 /** The connection has ended before a call got its line. */
 class Broken extends IPFSError {}
 
+/** Refuses the numbers that JSON would turn into `null`. */
+export function checkArgs(task: NewTask): void {
+  JSON.stringify(task?.args, (_key, value: unknown) => {
+    if (typeof value === 'number' && !Number.isFinite(value))
+      throw new IPFSError(`invalid args: JSON has no ${value}`, 'invalid')
+    return value
+  })
+}
+
 export class TaskCalls {
   readonly #api: Api
   #connection?: Connection
@@ -23,6 +32,7 @@ export class TaskCalls {
   }
 
   async submit(task: NewTask, direct?: boolean, signal?: AbortSignal): Promise<Schemas['TaskReply']> {
+    checkArgs(task)
     const { accepted, error } = await this.#call({ submit: task, direct }, signal)
     if (accepted) return accepted
     throw new IPFSError(error?.message ?? 'the node has named no task', (error?.kind ?? 'bug') as ErrorKind)

@@ -276,6 +276,16 @@ test('a program ends by itself after its tasks, and a long integer keeps its dig
   assert.equal(String(execFileSync(process.execPath, ['-e', program], { timeout: 60_000 })), '12345678901234567890\n')
 })
 
+test('a stream keeps the digits of a long integer, and a number that JSON lacks is refused', async () => {
+  const body = { tasks: [{ kind: 'echo', args: JSON.rawJSON('12345678901234567890') }], wait: true }
+  const lines = await Array.fromAsync(client.api.lines('POST /api/v2/tasks/stream', { body }))
+  assert.equal(lines.at(-1).ended.value, '12345678901234567890')
+
+  const refusal = { kind: 'invalid', message: /JSON has no/ }
+  await assert.rejects(client.submitTask({ kind: 'echo', args: NaN }), refusal)
+  await assert.rejects(client.submitTasks([{ kind: 'echo', args: { limit: [Infinity] } }]), refusal)
+})
+
 test('a connection has the rights of its token', async () => {
   const submit = (token) => new IPFSClient(daemon.url, { token }).submitTask({ kind: 'noop' })
   assert.equal((await submit(await daemon.run('auth', 'create', 'app', '--scope', 'tasks'))).state, 'pending')

@@ -1,1 +1,0 @@
-import{fa as t}from"./chunk-7DM6Q3EY.js";var r=100,l=2e3;function i(e,n){let o=e.slice(0,l).replaceAll("\0","\u2400");return{text:o,kind:n,isCut:o.length<e.length}}var a=e=>`The first ${r} of ${t(e)} columns are shown.`;function u([e=0,...n]){return n.length?`Row ${t(e)} and ${n.length} more on this page`:`Row ${t(e)}`}export{r as a,l as b,i as c,a as d,u as e};

@@ -1,0 +1,1 @@
+import{b as t}from"./chunk-2HUMR5GR.js";import{c as m}from"./chunk-JQO5RALZ.js";import{i}from"./chunk-JYPKIHS5.js";import{b as o,m as r}from"./chunk-ZGJG2R65.js";function d({peer:e}){let{can:f,role:s}=i(),{nameOf:n}=m();return s?f("read")?r("a",{href:t("members",{id:e}),children:n(e)}):r(o,{children:n(e)}):r(o,{children:"this node"})}export{d as a};

@@ -1,1 +1,0 @@
-import{b as t}from"./chunk-ULIZSYML.js";import{c as m}from"./chunk-P3VDH2GV.js";import{i}from"./chunk-G6XRPC2R.js";import{b as o,m as r}from"./chunk-ZGJG2R65.js";function d({peer:e}){let{can:f,role:s}=i(),{nameOf:n}=m();return s?f("read")?r("a",{href:t("members",{id:e}),children:n(e)}):r(o,{children:n(e)}):r(o,{children:"this node"})}export{d as a};

@@ -1,0 +1,1 @@
+import{a,b}from"./chunk-HGIKAZBO.js";import"./chunk-ZVJ3E6R2.js";import"./chunk-JQO5RALZ.js";import"./chunk-JYPKIHS5.js";import"./chunk-7ZY3ESG6.js";import"./chunk-PBBKN2LR.js";import"./chunk-ZGJG2R65.js";import"./chunk-OOJM4CTU.js";export{b as Network,a as useDoctor};

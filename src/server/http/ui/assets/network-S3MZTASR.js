@@ -1,1 +1,0 @@
-import{a,b}from"./chunk-JO2QG7OG.js";import"./chunk-ZKNXWJQH.js";import"./chunk-P3VDH2GV.js";import"./chunk-G6XRPC2R.js";import"./chunk-7ZY3ESG6.js";import"./chunk-7DM6Q3EY.js";import"./chunk-ZGJG2R65.js";import"./chunk-OOJM4CTU.js";export{b as Network,a as useDoctor};
