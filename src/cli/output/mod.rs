@@ -1,6 +1,7 @@
 //! Output of commands: results to standard output, the rest to standard error.
 
 pub(super) mod follow;
+mod long_numbers;
 pub(super) mod part_file;
 pub(super) mod printable;
 pub(super) mod progress;
@@ -282,7 +283,7 @@ impl<T: Item> Listing<T> {
                     .extend_from_slice(shape::yaml_item(json).as_bytes());
             }
             Format::Table => {
-                let value = serde_json::to_value(json).expect("plain data becomes JSON");
+                let value = shape::table_value(json);
                 let row = value.as_object().map(|row| self.table.row(row));
                 self.out
                     .extend_from_slice(row.unwrap_or_default().as_bytes());

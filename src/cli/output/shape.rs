@@ -4,7 +4,7 @@
 use erased_serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::printable::printable;
+use super::{long_numbers, printable::printable};
 
 /// Rows that are buffered to compute the widths of columns; wider cells in later rows are not
 /// aligned.
@@ -18,7 +18,7 @@ pub(crate) fn yaml(value: &dyn Serialize) -> String {
     // By way of JSON, since a task's values are text that only its serializer embeds. A CBOR value
     // keeps the order of keys. JSON that nests too deeply for it is YAML too.
     let json = serde_json::to_string(value).expect("plain data becomes JSON");
-    match serde_json::from_str::<ciborium::Value>(&json) {
+    match serde_json::from_str::<ciborium::Value>(&long_numbers::quote(&json)) {
         Ok(value) => serde_saphyr::to_string(&value).expect("plain data becomes YAML"),
         Err(_) => json + "\n",
     }
@@ -42,7 +42,14 @@ pub(crate) fn yaml_item(value: &dyn Serialize) -> String {
 /// A value as text in columns: the objects of a list below a line of their keys, other values
 /// beside their keys.
 pub(crate) fn table(value: &dyn Serialize) -> String {
-    table_of(serde_json::to_value(value).expect("plain data becomes JSON"))
+    table_of(table_value(value))
+}
+
+/// A value as a table shows it.
+pub(crate) fn table_value(value: &dyn Serialize) -> Value {
+    let json = serde_json::to_string(value).expect("plain data becomes JSON");
+    // JSON that nests too deeply for the reader stays text.
+    serde_json::from_str(&long_numbers::quote(&json)).unwrap_or_else(|_| json.clone().into())
 }
 
 fn table_of(value: Value) -> String {

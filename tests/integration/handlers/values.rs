@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::{Site, assert_fails};
-use crate::common::{http, text_at};
+use crate::common::{Daemon, Start, http, ok_on, text_at};
 
 const ECHO: &str = "cp args.json value.json";
 
@@ -45,6 +45,10 @@ fn a_value_is_kept_exactly_and_outlives_its_worker() {
     );
     let yaml = daemon.text(&["task", "status", &ids[0], "--format", "yaml"]);
     assert!(yaml.contains("value:\n  z: 1.0\n"), "{yaml}");
+    for format in ["yaml", "table"] {
+        let shown = daemon.text(&["task", "status", &ids[0], "--format", format]);
+        assert!(shown.contains("123456789012345678901234567890"), "{shown}");
+    }
 
     assert_eq!(daemon.text(&["task", "result", &ids[0]]).trim(), exact);
     let (.., body) = http(
@@ -57,6 +61,25 @@ fn a_value_is_kept_exactly_and_outlives_its_worker() {
     let saved = leecher.path("saved.json");
     daemon.ok(&["task", "result", &ids[2], "-o", saved.to_str().unwrap()]);
     assert_eq!(fs::read_to_string(saved).unwrap().trim(), largest);
+}
+
+#[test]
+fn a_restored_state_has_the_arguments_and_the_value() {
+    let site = Site::master(&handlers(), ECHO);
+    let task = site
+        .daemon
+        .json(&["task", "submit", "script", "--args", "[1,2]", "--wait"]);
+
+    let (backup, repo) = (site.path("backup"), site.path("restored"));
+    let backup = backup.to_str().unwrap();
+    site.daemon.ok(&["cluster", "backup", backup]);
+    site.daemon.stop();
+    ok_on(&repo, &["cluster", "restore", backup]);
+
+    let restored = Daemon::start(&repo, &Start::default());
+    restored.status_when("it leads", |status| status["leader"].is_string());
+    let status = restored.json(&["task", "status", &text_at(&task, "id")]);
+    assert_eq!([&status["args"], &status["value"]], [&json!([1, 2]); 2]);
 }
 
 #[test]
