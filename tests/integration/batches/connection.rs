@@ -3,10 +3,12 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     fs,
+    io::ErrorKind,
 };
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::{cluster, stuck};
 use crate::common::{
@@ -149,21 +151,59 @@ fn an_invalid_call_fails_alone_unless_it_has_no_index_of_its_own() {
     }
     assert_eq!(connection.call(noop(8))["accepted"]["state"], "pending");
 
-    for calls in [
-        vec![json!({"follow": "?"})],
-        vec![noop(1), noop(1)],
-        vec![json!("x".repeat(300_000))],
-    ] {
+    for calls in [vec![json!({"follow": "?"})], vec![noop(1), noop(1)]] {
         let mut connection = Connection::open(&cluster.leecher, None);
         connection.send(calls);
-        // The rest of a long message may reset the connection before the frame is read.
-        if let Ok(message) = connection.socket.read() {
-            assert!(
-                matches!(&message, Message::Close(Some(frame)) if u16::from(frame.code) == 1007),
-                "{message}"
-            );
-        }
+        assert_eq!(close_code(connection.socket), 1007);
     }
+
+    connection.send([json!("x".repeat(300_000))]);
+    match connection.socket.read() {
+        Ok(Message::Close(Some(frame))) => assert_eq!(u16::from(frame.code), 1007),
+        // The unread rest of the message may reset the connection before the frame is read.
+        Err(Error::Io(error)) if error.kind() == ErrorKind::ConnectionReset => {}
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn a_call_beyond_the_open_ones_is_refused_until_one_is_forgotten() {
+    const LIMIT: usize = 100_000;
+    let cluster = cluster(1);
+    let mut connection = Connection::open(&cluster.leecher, None);
+    let id = connection.call(json!({"index": 0, "submit": stuck()}))["accepted"]["id"].take();
+
+    for first in (0..LIMIT).step_by(2_000) {
+        connection.send((first..first + 2_000).map(|index| json!({"index": index, "follow": id})));
+    }
+    let refused = connection.call(noop(LIMIT));
+    assert_eq!(refused["index"], LIMIT, "{refused}");
+    assert_eq!(refused["error"]["kind"], "busy");
+
+    connection.send([json!({"index": 0, "forget": true})]);
+    assert_eq!(connection.call(noop(LIMIT))["accepted"]["state"], "pending");
+}
+
+#[test]
+#[ignore = "slow; .ci/run long runs it"]
+fn no_message_is_read_while_thousands_of_submissions_are_unanswered() {
+    const LIMIT: usize = 4_000;
+    let cluster = cluster(1);
+    let mut connection = Connection::open(&cluster.leecher, None);
+    // It fails as soon as it is read.
+    let invalid = |index: usize| json!({"index": index});
+
+    cluster.masters[0].signal(Signal::STOP);
+    connection.send((0..LIMIT).map(noop).chain([invalid(LIMIT)]));
+    assert_eq!(connection.next()["index"], LIMIT);
+    connection.send([invalid(LIMIT + 1)]);
+    cluster.masters[0].signal(Signal::CONT);
+
+    let lines = Vec::from_iter((0..=LIMIT).map(|_| connection.next()));
+    assert!(lines[0]["accepted"].is_object(), "{}", lines[0]);
+    let accepted = lines.iter().filter(|line| line["accepted"].is_object());
+    assert_eq!(accepted.count(), LIMIT);
 }
 
 #[test]
