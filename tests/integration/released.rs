@@ -22,7 +22,7 @@ use ipfs_kit_store::{Repo, StoreOptions};
 
 use crate::batches;
 use crate::common::{
-    Daemon, JSON, Start, binary, eventually, http, loudly, released_binary, with_role,
+    Daemon, JSON, Start, binary, eventually, http, loudly, program, released_binary, with_role,
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -181,7 +181,15 @@ fn index(status: &Value, key: &str) -> u64 {
 
 /// Submits a task and waits until it is done.
 fn work(daemon: &Daemon) {
-    let done = daemon.json(&["task", "submit", "noop", "--wait"]);
+    // A client needs a daemon of its own release or a later one.
+    let output = program(&format!("/proc/{}/exe", daemon.child.id()))
+        .args(["--api-url", &daemon.api, "--format", "json"])
+        .args(["task", "submit", "noop", "--wait"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let done: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(done["state"], "completed", "{done}");
 }
 

@@ -1,10 +1,10 @@
 #!/bin/bash
 # A Go program that knows the protocols only submits a task over gossipsub, checks its receipts and reads the result.
-#   pubsub.sh [open|topics|private]     the cluster's privacy (topics)
+#   pubsub.sh [open|topics|private]     the cluster's privacy (topics); EXAMPLES may name those of a release
 . "$(dirname "$0")/../rigs/lib.sh"
 MODE=${1:-topics}
 PROGRAM=$SCRATCH/pubsub
-(cd "$ROOT/examples/pubsub" && go vet . && go build -o "$PROGRAM" .) || { echo "examples/pubsub does not build"; exit 1; }
+(cd "${EXAMPLES:-$ROOT/examples}/pubsub" && go vet . && go build -o "$PROGRAM" .) || { echo "examples/pubsub does not build"; exit 1; }
 start_daemon node || exit 1
 found_cluster "$MODE" kit node || exit 1
 TOKEN=$(kit node cluster token create --role leecher)

@@ -1,10 +1,10 @@
 #!/bin/bash
 # A JavaScript program that knows the protocols only submits tasks over gossipsub, and checks receipts and refusals.
-#   pubsub_js.sh [open|topics|private]     the cluster's privacy (topics)
+#   pubsub_js.sh [open|topics|private]     the cluster's privacy (topics); EXAMPLES may name those of a release
 # shellcheck source=tests/rigs/lib.sh disable=SC2317
 . "$(dirname "$0")/../rigs/lib.sh"
 MODE=${1:-topics}
-EXAMPLE=$ROOT/examples/pubsub-js
+EXAMPLE=${EXAMPLES:-$ROOT/examples}/pubsub-js
 [ -d "$EXAMPLE/node_modules" ] || npm ci --silent --prefix "$EXAMPLE" || exit 1
 start_daemon leader && found_cluster "$MODE" kit leader || exit 1
 start_daemon follower --join "${SWARM_OF[leader]}" --token "$(kit leader cluster token create --role master)" --role master || exit 1

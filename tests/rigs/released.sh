@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Restores the backups of a release, and opens what it has stored. For the previous release, also runs its masters and today's in
-# one cluster: joins both ways, leaders of both builds, a rolling upgrade.
+# one cluster: joins both ways, leaders of both builds, a rolling upgrade; and its pubsub examples with today's daemons.
 # Builds that release from this repository's history into target/released/COMMIT, with the dependencies that the tests have compiled,
 # and runs the tests of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
 # binary instead. The repos and buckets of a release with tiers are tried by tier_losses.py.
@@ -95,4 +95,5 @@ if "$IPFS_KIT_RELEASED" tier recover --help >/dev/null 2>&1; then
 fi
 if [[ $RELEASE == "$PREVIOUS"* ]]; then
   IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/libraries.py released_results
+  for rig in pubsub pubsub_js; do EXAMPLES=$SOURCE/examples IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/interop/$rig.sh private; done
 fi
