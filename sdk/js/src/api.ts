@@ -91,7 +91,7 @@ export class Api {
     const decoder = new TextDecoder()
     let text = ''
     for await (const piece of this.#send(route, request)) text += decoder.decode(piece, { stream: true })
-    return parserOf(route)(text || 'null') as Routes[R]['json']
+    return parserOf(route)(text || 'null')
   }
 
   /** The values of a route that streams JSON lines. Leaving the loop ends the request. */
