@@ -145,6 +145,7 @@ async fn accept_all(
     tasks: &[TaskId],
     specs: Vec<TaskSpec>,
 ) -> Result<Vec<Verdict>, ClusterError> {
+    server.link.clock.settled().await;
     let now_ms = server.link.log_ms();
     let mut checks = Vec::with_capacity(specs.len());
     let mut valid: Vec<(TaskId, TaskSpec)> = Vec::with_capacity(specs.len());

@@ -86,6 +86,7 @@ async fn receive_specs(submitter: Arc<Submitter>, masters_only: bool) {
 
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
+        await_clocks(&submitter).await;
         let validated = validate_specs(&submitter, &message, masters_only, &mut |specs| {
             buckets.take(message.author, specs as f64 * cost, boot_ms())
         });
@@ -111,6 +112,18 @@ async fn receive_specs(submitter: Arc<Submitter>, masters_only: bool) {
             }
         }
     }
+}
+
+/// A leader refuses expired specs for good, so it first waits for the other masters' clocks.
+async fn await_clocks(submitter: &Submitter) {
+    if leads(submitter) {
+        submitter.link.clock.settled().await;
+    }
+}
+
+fn leads(submitter: &Submitter) -> bool {
+    let server = submitter.server.as_ref();
+    server.is_some_and(|server| *server.raft.watch_leads().borrow())
 }
 
 /// Hands the specs of a valid message to the leader task, as a batch for each author.
@@ -198,15 +211,12 @@ async fn batches(submitter: Arc<Submitter>) {
 
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
-        let is_leader = submitter
-            .server
-            .as_ref()
-            .is_some_and(|server| *server.raft.watch_leads().borrow());
-        if !is_leader && message.data.len() > MAX_FOLLOWED_BYTES {
+        if !leads(&submitter) && message.data.len() > MAX_FOLLOWED_BYTES {
             message.ignore();
             continue;
         }
 
+        await_clocks(&submitter).await;
         let verdict = validate_batch(&submitter, &message, &mut buckets);
         match verdict {
             MessageVerdict::Rejected => message.reject(),

@@ -1,6 +1,6 @@
 //! Members with wrong clocks: no task expires early, and a joining node learns its offset.
 
-use ipfs_kit_cluster::state::Command;
+use ipfs_kit_cluster::{model::clocks::MasterReading, state::Command};
 
 use super::*;
 
@@ -165,6 +165,59 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     );
     assert!(log_is_now(&fast) && log_is_now(&right));
     stop_all([fast, right]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run long runs it"]
+async fn a_leader_judges_no_deadline_before_it_knows_the_masters_clocks() {
+    let leader = Node::founder_with(STEADY).await;
+    let others = [
+        Node::joined(&leader, Role::Master).await,
+        Node::joined(&leader, Role::Master).await,
+    ];
+    let author = Node::joined(&leader, Role::Worker).await;
+    until(&leader, "three voters", |s| voters(s) == 3).await;
+
+    let peers = others.each_ref().map(|master| master.net.local_peer());
+    let clock = &leader.cluster.inner.parts.clock;
+    poll("the leader knows the others' clocks", async || {
+        (clock.heard() == 2).then_some(())
+    })
+    .await;
+
+    for via in [Via::Direct, Via::Gossip] {
+        let submit = || {
+            author
+                .cluster
+                .submit("noop", None, BTreeMap::new(), via, TIMEOUT)
+        };
+        submit().await.unwrap();
+
+        // As after a restart with a wrong clock.
+        clock.begin(true, [], None);
+        clock.begin(true, peers, None);
+        clock.wall().set_wrong(5 * HOUR);
+
+        let mut submitting = Box::pin(submit());
+        let early = tokio::time::timeout(Duration::from_millis(300), &mut submitting).await;
+        assert!(!matches!(early, Ok(Err(_))), "{via:?}: {early:?}");
+
+        let now_ms = time::unix_ms();
+        let reading = MasterReading {
+            clock_ms: now_ms,
+            cluster_ms: now_ms,
+            log_ms: now_ms,
+            is_confirmed: true,
+        };
+        for peer in peers {
+            clock.record(peer, Some(reading));
+        }
+        if early.is_err() {
+            submitting.await.unwrap();
+        }
+        clock.wall().set_wrong(0);
+    }
+    stop_all([author, leader].into_iter().chain(others)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

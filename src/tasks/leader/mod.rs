@@ -214,6 +214,9 @@ async fn run_as_leader(
     leads: &mut watch::Receiver<bool>,
     overheard: &mut Overheard,
 ) -> bool {
+    // This master may have just started with a wrong clock.
+    server.link.clock.settled().await;
+
     let mut events = server.raft.events();
     // Entries that earlier leaders committed must be applied here before this one decides anything.
     leader.confirm();
