@@ -16,6 +16,7 @@ import pytest
 from rig import Daemon, Relay, eventually, python
 
 from ipfs_kit_sdk import IPFSClient, errors
+from ipfs_kit_sdk._session import Session
 
 
 def test_finds_the_daemon(master, worker, monkeypatch):
@@ -190,7 +191,10 @@ def test_a_frozen_node_is_left_before_it_gets_a_task(tmp_path, monkeypatch):
         first = members.enter_context(master.invite(tmp_path / "first"))
         client = IPFSClient([first.url, master.url], timeout=3600)
         assert client.task_status(client.submit_task("noop")["id"])["author"] == first.id
-        monkeypatch.setattr("ipfs_kit_sdk._session.SUSPECT_SECONDS", 0.001)
+        # As if the connection had been silent for a minute.
+        seems_frozen = Session.seems_frozen
+        monkeypatch.setattr(Session, "seems_frozen", lambda session, socket, _: seems_frozen(session, socket, 60))
+        monkeypatch.setattr("ipfs_kit_sdk._session.SUSPECT_SECONDS", 1)
         monkeypatch.setattr("ipfs_kit_sdk._session.QUICK_CONNECT_SECONDS", 2)
         first.process.send_signal(signal.SIGSTOP)
         os.waitpid(first.process.pid, os.WUNTRACED)
